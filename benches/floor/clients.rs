@@ -10,19 +10,19 @@ use super::disk::Batch;
 
 /// Identifies a connection. Slots are reused, but generations are unique.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Id {
+pub(super) struct Id {
     pub slot: u32,
     pub generation: u32,
 }
 
 /// The clients, indexed by slot. `L` is the I/O engine's state for each connection.
-pub struct Clients<L> {
+pub(super) struct Clients<L> {
     slots: Vec<Option<Client<L>>>,
     generation: u32,
     open: usize,
 }
 
-pub struct Client<L> {
+pub(super) struct Client<L> {
     pub link: L,
     generation: u32,
     greeted: bool,
@@ -46,11 +46,11 @@ const FRAME_BYTES_MAX: usize = 4 << 20;
 const CUT_BYTES: usize = 64 << 10;
 
 impl<L> Clients<L> {
-    pub fn new() -> Clients<L> {
+    pub(super) fn new() -> Clients<L> {
         Clients { slots: Vec::new(), generation: 0, open: 0 }
     }
 
-    pub fn insert(&mut self, slot: u32, link: L) -> Id {
+    pub(super) fn insert(&mut self, slot: u32, link: L) -> Id {
         let place = slot as usize;
         if self.slots.len() <= place {
             self.slots.resize_with(place + 1, || None);
@@ -72,17 +72,17 @@ impl<L> Clients<L> {
         Id { slot, generation: self.generation }
     }
 
-    pub fn get(&mut self, id: Id) -> Option<&mut Client<L>> {
+    pub(super) fn get(&mut self, id: Id) -> Option<&mut Client<L>> {
         self.slots.get_mut(id.slot as usize)?.as_mut().filter(|client| client.generation == id.generation)
     }
 
-    pub fn remove(&mut self, id: Id) -> Option<Client<L>> {
+    pub(super) fn remove(&mut self, id: Id) -> Option<Client<L>> {
         self.get(id)?;
         self.open -= 1;
         self.slots[id.slot as usize].take()
     }
 
-    pub fn open(&self) -> usize {
+    pub(super) fn open(&self) -> usize {
         self.open
     }
 }
@@ -90,7 +90,7 @@ impl<L> Clients<L> {
 impl<L> Client<L> {
     /// Answers every complete frame, and appends write requests to `batch`. Returns whether this client has just
     /// started to wait for `batch`, or `None` if a frame is invalid.
-    pub fn take(&mut self, bytes: &[u8], answers: &Answers, batch: &mut Batch) -> Option<bool> {
+    pub(super) fn take(&mut self, bytes: &[u8], answers: &Answers, batch: &mut Batch) -> Option<bool> {
         let waited = self.gathered.is_some();
         if self.partial.is_empty() {
             let used = self.answer(bytes, answers, batch)?;
@@ -133,7 +133,7 @@ impl<L> Client<L> {
     }
 
     /// Call when the collected batch is submitted to the disk, or sent to another member.
-    pub fn depart(&mut self) {
+    pub(super) fn depart(&mut self) {
         match self.in_flight {
             None => self.in_flight = self.gathered.take(),
             Some(_) => self.behind.extend(self.gathered.take()),
@@ -141,17 +141,17 @@ impl<L> Client<L> {
     }
 
     /// Call when the oldest batch that this client waits for is durable, or committed.
-    pub fn land(&mut self) {
+    pub(super) fn land(&mut self) {
         self.in_flight = self.behind.pop_front();
     }
 
     /// Whether some of its replies may be sent, and others wait for the disk.
-    pub fn is_half_answered(&self) -> bool {
+    pub(super) fn is_half_answered(&self) -> bool {
         (self.sent + 1..self.replies.len()).contains(&self.held_at())
     }
 
     /// The reply bytes that may be sent now.
-    pub fn sendable(&self) -> &[u8] {
+    pub(super) fn sendable(&self) -> &[u8] {
         &self.replies[self.sent..self.held_at()]
     }
 
@@ -160,7 +160,7 @@ impl<L> Client<L> {
     }
 
     /// Records that the first `count` sendable bytes have been sent.
-    pub fn note_sent(&mut self, count: usize) {
+    pub(super) fn note_sent(&mut self, count: usize) {
         self.sent += count;
         if self.sent == self.replies.len() {
             self.replies.clear();

@@ -10,7 +10,7 @@ use super::disk::{Batch, Disk};
 use ringkeeper_bench::answers::Answers;
 use ringkeeper_wire::base::limits;
 
-pub struct Commit {
+pub(super) struct Commit {
     disk: Disk,
     /// The batch being collected. `waiting` lists the clients that wait for it.
     batch: Batch,
@@ -22,17 +22,17 @@ pub struct Commit {
 }
 
 impl Commit {
-    pub fn new(disk: Disk) -> Commit {
+    pub(super) fn new(disk: Disk) -> Commit {
         Commit { disk, batch: Batch::new(), waiting: Vec::new(), departed: Vec::new(), spare: Some(Batch::new()) }
     }
 
     /// An eventfd that becomes readable when `land` should be called.
-    pub fn bell(&self) -> BorrowedFd<'_> {
+    pub(super) fn bell(&self) -> BorrowedFd<'_> {
         self.disk.bell()
     }
 
     /// Answers the requests in `bytes`. Returns false if a frame is invalid.
-    pub fn take<L>(&mut self, id: Id, client: &mut Client<L>, bytes: &[u8], answers: &Answers) -> bool {
+    pub(super) fn take<L>(&mut self, id: Id, client: &mut Client<L>, bytes: &[u8], answers: &Answers) -> bool {
         match client.take(bytes, answers, &mut self.batch) {
             Some(true) => self.waiting.push(id),
             Some(false) => {}
@@ -45,7 +45,7 @@ impl Commit {
     ///
     /// If all clients wait for the batch, this thread writes it directly and adds them to `dirty`. No client needs
     /// serving meanwhile, and using the disk thread would cost two context switches.
-    pub fn depart<L>(&mut self, clients: &mut Clients<L>, dirty: &mut Vec<Id>) -> io::Result<()> {
+    pub(super) fn depart<L>(&mut self, clients: &mut Clients<L>, dirty: &mut Vec<Id>) -> io::Result<()> {
         if self.batch.is_empty() {
             return Ok(());
         }
@@ -67,7 +67,7 @@ impl Commit {
 
     /// If many clients have only some of their replies ready, removes those clients from `dirty` until their batch is
     /// durable. This saves sends, and the real server does the same.
-    pub fn hold<L>(clients: &mut Clients<L>, dirty: &mut Vec<Id>) {
+    pub(super) fn hold<L>(clients: &mut Clients<L>, dirty: &mut Vec<Id>) {
         let mut is_half = |id: &Id| clients.get(*id).is_some_and(|client| client.is_half_answered());
         if dirty.iter().filter(|id| is_half(id)).count() >= limits::HELD_CLIENTS_MIN {
             dirty.retain(|id| !is_half(id));
@@ -75,7 +75,7 @@ impl Commit {
     }
 
     /// If the submitted batch is durable, adds the clients that waited for it to `dirty`.
-    pub fn land<L>(&mut self, clients: &mut Clients<L>, dirty: &mut Vec<Id>) -> io::Result<()> {
+    pub(super) fn land<L>(&mut self, clients: &mut Clients<L>, dirty: &mut Vec<Id>) -> io::Result<()> {
         if let Some(batch) = self.disk.take()? {
             self.spare = Some(batch);
             self.release(clients, dirty);

@@ -26,18 +26,18 @@ const BLOCK_BYTES: usize = 4096;
 struct Block([u8; BLOCK_BYTES]);
 
 /// Bytes that are written together.
-pub struct Batch {
+pub(super) struct Batch {
     blocks: Vec<Block>,
     length: usize,
 }
 
 impl Batch {
-    pub fn new() -> Batch {
+    pub(super) fn new() -> Batch {
         Batch { blocks: Vec::new(), length: 0 }
     }
 
     #[inline]
-    pub fn push(&mut self, bytes: &[u8]) {
+    pub(super) fn push(&mut self, bytes: &[u8]) {
         let end = self.length + bytes.len();
         if end > self.blocks.len() * BLOCK_BYTES {
             self.blocks.resize_with((2 * end).div_ceil(BLOCK_BYTES), Block::new_zeroed);
@@ -46,15 +46,15 @@ impl Batch {
         self.length = end;
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.length == 0
     }
 
-    pub fn bytes(&self) -> &[u8] {
+    pub(super) fn bytes(&self) -> &[u8] {
         &self.blocks.as_bytes()[..self.length]
     }
 
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.length = 0;
     }
 
@@ -64,7 +64,7 @@ impl Batch {
     }
 }
 
-pub struct Disk {
+pub(super) struct Disk {
     file: Arc<File>,
     /// The file offset of the next batch.
     at: u64,
@@ -76,7 +76,7 @@ pub struct Disk {
 
 impl Disk {
     /// Creates the file at `path`, fills it with zeros, and starts the thread.
-    pub fn start(path: &Path) -> io::Result<Disk> {
+    pub(super) fn start(path: &Path) -> io::Result<Disk> {
         let file = OpenOptions::new()
             .write(true)
             .create(true)
@@ -107,7 +107,7 @@ impl Disk {
     }
 
     /// Readable after a batch has become durable.
-    pub fn bell(&self) -> BorrowedFd<'_> {
+    pub(super) fn bell(&self) -> BorrowedFd<'_> {
         self.bell.as_fd()
     }
 
@@ -122,18 +122,18 @@ impl Disk {
     }
 
     /// Passes a batch to the disk thread. `take` returns the buffer after the write.
-    pub fn hand_over(&mut self, batch: Batch) -> io::Result<()> {
+    pub(super) fn hand_over(&mut self, batch: Batch) -> io::Result<()> {
         let at = self.reserve(&batch);
         self.to_thread.send((batch, at)).map_err(|_| io::Error::other("the disk's thread has ended"))
     }
 
     /// Returns the emptied buffer of the submitted batch, once that batch is durable.
-    pub fn take(&mut self) -> io::Result<Option<Batch>> {
+    pub(super) fn take(&mut self) -> io::Result<Option<Batch>> {
         self.from_thread.try_recv().ok().transpose()
     }
 
     /// Writes a batch on the calling thread, and returns its emptied buffer.
-    pub fn write(&mut self, batch: Batch) -> io::Result<Batch> {
+    pub(super) fn write(&mut self, batch: Batch) -> io::Result<Batch> {
         let at = self.reserve(&batch);
         write(&self.file, batch, at)
     }

@@ -15,21 +15,21 @@ use rustix::net::{RecvFlags, SendFlags, recv, send};
 use super::clients::{Client, Clients, Id};
 use super::commit::Commit;
 
-pub const LISTENER: u64 = u64::MAX;
-pub const BELL: u64 = u64::MAX - 1;
+pub(super) const LISTENER: u64 = u64::MAX;
+pub(super) const BELL: u64 = u64::MAX - 1;
 /// The flags that show that the peer has closed the connection, or that it has failed.
-pub const ENDS: epoll::EventFlags =
+pub(super) const ENDS: epoll::EventFlags =
     epoll::EventFlags::RDHUP.union(epoll::EventFlags::HUP).union(epoll::EventFlags::ERR);
 /// The events for which a connection is registered.
-pub const SOCKET_EVENTS: epoll::EventFlags =
+pub(super) const SOCKET_EVENTS: epoll::EventFlags =
     epoll::EventFlags::IN.union(epoll::EventFlags::OUT).union(epoll::EventFlags::RDHUP).union(epoll::EventFlags::ET);
 /// Events taken from the kernel with one call.
-pub const EVENTS_MAX: usize = 1024;
+pub(super) const EVENTS_MAX: usize = 1024;
 /// The size of the receive buffer. All clients share one buffer, so that it stays in the CPU cache.
-pub const SCRATCH_BYTES: usize = 64 << 10;
+pub(super) const SCRATCH_BYTES: usize = 64 << 10;
 
 /// Runs the event loop until an error occurs.
-pub fn serve(listener: TcpListener, mut commit: Commit, answers: &Answers, spin: Duration) -> io::Result<()> {
+pub(super) fn serve(listener: TcpListener, mut commit: Commit, answers: &Answers, spin: Duration) -> io::Result<()> {
     let epoll = create(&listener, commit.bell())?;
     let mut clients: Clients<OwnedFd> = Clients::new();
     let mut events = Vec::with_capacity(EVENTS_MAX);
@@ -62,7 +62,7 @@ pub fn serve(listener: TcpListener, mut commit: Commit, answers: &Answers, spin:
 }
 
 /// Creates an epoll instance that watches the listener and the bell.
-pub fn create(listener: &TcpListener, bell: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+pub(super) fn create(listener: &TcpListener, bell: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     listener.set_nonblocking(true)?;
     let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     let edge = epoll::EventFlags::IN | epoll::EventFlags::ET;
@@ -76,12 +76,12 @@ fn token(id: Id) -> u64 {
     u64::from(id.slot) << 32 | u64::from(id.generation)
 }
 
-pub fn id(token: u64) -> Id {
+pub(super) fn id(token: u64) -> Id {
     Id { slot: (token >> 32) as u32, generation: token as u32 }
 }
 
 /// Waits for events. Polls for the duration `spin` before blocking.
-pub fn wait(epoll: &OwnedFd, events: &mut Vec<epoll::Event>, spin: Duration) -> io::Result<()> {
+pub(super) fn wait(epoll: &OwnedFd, events: &mut Vec<epoll::Event>, spin: Duration) -> io::Result<()> {
     let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
     let mut ask = |patience| match epoll::wait(epoll, spare_capacity(events), patience) {
         Ok(count) => Ok(count > 0),
@@ -100,7 +100,7 @@ pub fn wait(epoll: &OwnedFd, events: &mut Vec<epoll::Event>, spin: Duration) -> 
     Ok(())
 }
 
-pub fn accept(listener: &TcpListener, epoll: &OwnedFd, clients: &mut Clients<OwnedFd>) -> io::Result<()> {
+pub(super) fn accept(listener: &TcpListener, epoll: &OwnedFd, clients: &mut Clients<OwnedFd>) -> io::Result<()> {
     loop {
         match listener.accept() {
             Ok((stream, _)) => {
@@ -119,7 +119,7 @@ pub fn accept(listener: &TcpListener, epoll: &OwnedFd, clients: &mut Clients<Own
 
 /// Passes all available bytes to `take`, which says whether they are valid. Returns false if the connection must be
 /// closed.
-pub fn receive(
+pub(super) fn receive(
     id: Id,
     ended: bool,
     clients: &mut Clients<OwnedFd>,
@@ -149,7 +149,7 @@ pub fn receive(
 
 /// Sends the replies that are ready. Errors are ignored, because a later event reports that the socket is writable
 /// again or closed.
-pub fn flush(id: Id, clients: &mut Clients<OwnedFd>) {
+pub(super) fn flush(id: Id, clients: &mut Clients<OwnedFd>) {
     let Some(client) = clients.get(id) else { return };
     while !client.sendable().is_empty() {
         match send(&client.link, client.sendable(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {

@@ -37,13 +37,13 @@ const VALUE_BYTES: usize = 100;
 
 /// The kernel interface for network I/O.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum Engine {
+pub(crate) enum Engine {
     Epoll,
     Uring,
 }
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct FloorArgs {
+pub(crate) struct FloorArgs {
     /// Kernel interface for network I/O
     #[arg(long, value_enum)]
     engine: Engine,
@@ -65,7 +65,7 @@ pub struct FloorArgs {
 }
 
 /// Serves until it is killed.
-pub fn run(args: &FloorArgs) -> Result<(), String> {
+pub(crate) fn run(args: &FloorArgs) -> Result<(), String> {
     if args.role.is_some() && args.engine != Engine::Epoll {
         return Err("a floor with --role has no io_uring engine; use --engine epoll".into());
     }

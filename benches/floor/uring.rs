@@ -61,7 +61,7 @@ struct Engine<'a> {
 }
 
 /// Runs the event loop until an error occurs.
-pub fn serve(listener: TcpListener, commit: Commit, answers: &Answers, spin: Duration) -> io::Result<()> {
+pub(super) fn serve(listener: TcpListener, commit: Commit, answers: &Answers, spin: Duration) -> io::Result<()> {
     let ring = ring()?;
     let mut engine = Engine {
         buffers: Buffers::register(&ring.submitter())?,

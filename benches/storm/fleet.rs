@@ -18,7 +18,7 @@ const RUN_MAX: Duration = Duration::from_secs(60);
 const SESSION: (usize, usize, usize) = (20, 12, 28);
 
 /// The work that each client does. A client disconnects once it has all replies.
-pub struct Errand {
+pub(crate) struct Errand {
     pub server: SocketAddr,
     pub tls: Option<tls::Client>,
     pub is_http: bool,
@@ -28,12 +28,12 @@ pub struct Errand {
 
 /// How clients arrive. `Closed` keeps a fixed number of clients busy. `Open` starts new clients at a fixed rate.
 #[derive(Clone, Copy)]
-pub enum Arrivals {
+pub(crate) enum Arrivals {
     Closed { at_once: usize, seconds: f64 },
     Open { clients: usize, per_second: f64 },
 }
 
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub done: usize,
     pub seconds: f64,
     /// Clients finished per second, until 90 % were done. The rest are left out, because they pause while the server is
@@ -107,7 +107,7 @@ impl Attempt {
     }
 }
 
-pub fn run(errand: &Errand, arrivals: Arrivals) -> Outcome {
+pub(crate) fn run(errand: &Errand, arrivals: Arrivals) -> Outcome {
     let (count, per_second, end) = match arrivals {
         Arrivals::Closed { at_once, seconds } => (at_once, f64::MAX, Duration::from_secs_f64(seconds)),
         Arrivals::Open { clients, per_second } => (clients, per_second, RUN_MAX),

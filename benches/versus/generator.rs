@@ -12,7 +12,7 @@ use crate::party::Party;
 use crate::server::Server;
 
 /// The binary that cargo built along with this benchmark, in the same profile.
-pub fn binary() -> &'static str {
+pub(crate) fn binary() -> &'static str {
     env!("CARGO_BIN_EXE_ringkeeper")
 }
 
@@ -35,7 +35,7 @@ fn bench(party: &Party, addresses: &str, arguments: &[String]) -> Result<Value, 
 }
 
 /// Waits until a server that was just started serves, or fails when its process ends.
-pub fn first_read(server: &mut Server) -> Result<(), String> {
+pub(crate) fn first_read(server: &mut Server) -> Result<(), String> {
     let mut child = Command::new(binary())
         .args(["bench", "--json", "--quiet", "--measure", "first-read", "--server", &server.address()])
         .args(server.stores())
@@ -62,7 +62,7 @@ fn seconds(time: Duration) -> String {
 }
 
 /// Warms up the servers with load that is not measured.
-pub fn warm_up(options: &Options, party: &Party) -> Result<(), String> {
+pub(crate) fn warm_up(options: &Options, party: &Party) -> Result<(), String> {
     let addresses = party.addresses(false)?;
     let half = options.warm_up(party.kind) / 2;
     for (connections, outstanding) in ["128", "16"].into_iter().zip(["16", "1"]) {
@@ -79,14 +79,14 @@ fn pinned<'a>(options: &Options, arguments: impl IntoIterator<Item = &'a str>) -
 }
 
 /// The result of one round of measurement.
-pub struct Round {
+pub(crate) struct Round {
     pub report: Value,
     /// The fraction of a CPU that other processes or the hypervisor used.
     pub noise: f64,
 }
 
 /// Runs `measure` and finds out how much of the machine was used by neither the servers nor the generator.
-pub fn watched(party: &Party, measure: impl FnOnce(&Party) -> Result<Value, String>) -> Result<Round, String> {
+pub(crate) fn watched(party: &Party, measure: impl FnOnce(&Party) -> Result<Value, String>) -> Result<Round, String> {
     let before = machine::Usage::take(&party.pids())?;
     let start = Instant::now();
     let report = measure(party)?;
@@ -96,7 +96,7 @@ pub fn watched(party: &Party, measure: impl FnOnce(&Party) -> Result<Value, Stri
 
 /// Repeats a disturbed round up to `--repeats` times, and returns the least disturbed result. A failed round on an
 /// ensemble is logged and repeated too, because a leader change can close connections.
-pub fn undisturbed(
+pub(crate) fn undisturbed(
     options: &Options,
     party: &mut Party,
     what: &str,
@@ -129,7 +129,7 @@ pub fn undisturbed(
 }
 
 /// Runs `load` in a closed loop, unless the extra arguments in `more` set a rate.
-pub fn load(options: &Options, party: &Party, load: &Load, more: &[&str]) -> Result<Value, String> {
+pub(crate) fn load(options: &Options, party: &Party, load: &Load, more: &[&str]) -> Result<Value, String> {
     let warm = seconds(options.lead_in(party.kind));
     let (connections, outstanding) = (load.connections.to_string(), load.outstanding.to_string());
     let arguments = ["--workload", load.workload, "--connections", &connections, "--outstanding", &outstanding];
@@ -140,22 +140,22 @@ pub fn load(options: &Options, party: &Party, load: &Load, more: &[&str]) -> Res
 }
 
 /// Runs the generator with `arguments` against all servers of the party.
-pub fn run(options: &Options, party: &Party, arguments: &str) -> Result<Value, String> {
+pub(crate) fn run(options: &Options, party: &Party, arguments: &str) -> Result<Value, String> {
     bench(party, &party.addresses(false)?, &pinned(options, arguments.split_whitespace()))
 }
 
 /// A measurement of TLS handshakes, by 16 clients at a time.
-pub fn handshakes(options: &Options, party: &Party, measure: &str, time: Duration) -> Result<Value, String> {
+pub(crate) fn handshakes(options: &Options, party: &Party, measure: &str, time: Duration) -> Result<Value, String> {
     one_shot(options, party, measure, &["--connections", "16", "--warmup", "300ms", "--duration", &seconds(time)])
 }
 
 /// Runs `ringkeeper bench --measure`, with the extra arguments in `more`.
-pub fn one_shot(options: &Options, party: &Party, measure: &str, more: &[&str]) -> Result<Value, String> {
+pub(crate) fn one_shot(options: &Options, party: &Party, measure: &str, more: &[&str]) -> Result<Value, String> {
     one_shot_at(options, party, &party.addresses(false)?, measure, more)
 }
 
 /// Like `one_shot`, but connects to the given addresses.
-pub fn one_shot_at(
+pub(crate) fn one_shot_at(
     options: &Options,
     party: &Party,
     addresses: &str,

@@ -14,13 +14,13 @@ use crate::server::Manner;
 use crate::single::Single;
 
 /// How long an ensemble stays idle before its memory is measured.
-pub const IDLE: Duration = Duration::from_secs(8);
+pub(crate) const IDLE: Duration = Duration::from_secs(8);
 /// How long servers poll for work before they sleep, in the `-spin` rows.
 const SPIN_US: u32 = 50;
 
 /// Medians of a load row for one party.
 #[derive(Clone, Copy)]
-pub struct Figures {
+pub(crate) struct Figures {
     pub kind: Kind,
     pub ops_per_s: f64,
     /// CPU seconds of all servers together, per million operations.
@@ -34,18 +34,22 @@ pub struct Figures {
     pub disturbed: bool,
 }
 
-pub struct LoadResult {
+pub(crate) struct LoadResult {
     pub title: String,
     pub figures: Vec<Figures>,
 }
 
-pub fn number(report: &Value, name: &str) -> Result<f64, String> {
+pub(crate) fn number(report: &Value, name: &str) -> Result<f64, String> {
     report[name].as_f64().ok_or(format!("the generator's report has no {name}"))
 }
 
 /// Warms up all parties and measures each load. A standalone server is paused while another party is measured. For
 /// ensembles, also returns the memory use after the last load.
-pub fn measure(options: &Options, kinds: &[Kind], loads: &[Load]) -> Result<(Vec<LoadResult>, Option<Single>), String> {
+pub(crate) fn measure(
+    options: &Options,
+    kinds: &[Kind],
+    loads: &[Load],
+) -> Result<(Vec<LoadResult>, Option<Single>), String> {
     let mut results = Vec::new();
     // The `-spin` rows need a different configuration, so they get their own servers.
     for spin in [false, true] {
@@ -71,14 +75,14 @@ pub fn measure(options: &Options, kinds: &[Kind], loads: &[Load]) -> Result<(Vec
 }
 
 /// The figures of one load, in the order of the parties.
-pub fn measure_row(options: &Options, parties: &mut [Party], load: &Load) -> Result<Vec<Figures>, String> {
+pub(crate) fn measure_row(options: &Options, parties: &mut [Party], load: &Load) -> Result<Vec<Figures>, String> {
     let rounds =
         alternate(options, parties, &load.title(), "ops_per_s", |party| generator::load(options, party, load, &[]))?;
     parties.iter().zip(&rounds).map(|(party, rounds)| figures(options, party.kind, load, rounds)).collect()
 }
 
 /// Measures the parties in turn and returns the rounds of each. `rate` names the figure that is shown as progress.
-pub fn alternate(
+pub(crate) fn alternate(
     options: &Options,
     parties: &mut [Party],
     title: &str,
@@ -97,7 +101,7 @@ pub fn alternate(
 }
 
 /// The rounds of one party from which medians are computed.
-pub struct Rounds<'a> {
+pub(crate) struct Rounds<'a> {
     used: Vec<&'a Round>,
     /// Most of the rounds stayed disturbed.
     pub disturbed: bool,
@@ -105,13 +109,13 @@ pub struct Rounds<'a> {
 
 impl<'a> Rounds<'a> {
     /// The quiet rounds, or all rounds if none was quiet.
-    pub fn quiet(options: &Options, rounds: &'a [Round]) -> Rounds<'a> {
+    pub(crate) fn quiet(options: &Options, rounds: &'a [Round]) -> Rounds<'a> {
         let quiet: Vec<&Round> = rounds.iter().filter(|round| round.noise <= options.noise).collect();
         let disturbed = quiet.len() * 2 < rounds.len();
         Rounds { used: if quiet.is_empty() { rounds.iter().collect() } else { quiet }, disturbed }
     }
 
-    pub fn median(&self, read: impl Fn(&Value) -> Result<f64, String>) -> Result<f64, String> {
+    pub(crate) fn median(&self, read: impl Fn(&Value) -> Result<f64, String>) -> Result<f64, String> {
         let values: Result<Vec<f64>, String> = self.used.iter().map(|round| read(&round.report)).collect();
         values.map(|mut values| median(&mut values))
     }
@@ -133,7 +137,7 @@ fn figures(options: &Options, kind: Kind, load: &Load, rounds: &[Round]) -> Resu
 }
 
 /// Starts and warms up a party of each kind. Standalone servers are returned paused.
-pub fn warm_parties(options: &Options, kinds: &[Kind], manner: &Manner) -> Result<Vec<Party>, String> {
+pub(crate) fn warm_parties(options: &Options, kinds: &[Kind], manner: &Manner) -> Result<Vec<Party>, String> {
     let mut parties = Vec::new();
     for kind in kinds {
         let party = Party::start(options, *kind, manner)?;

@@ -10,7 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::options::{Kind, Options};
 
 /// Checks for the required programs. The error lists the packages to install.
-pub fn require(kinds: &[Kind]) -> Result<(), String> {
+pub(crate) fn require(kinds: &[Kind]) -> Result<(), String> {
     let mut missing = Vec::new();
     for tool in ["taskset", "setpriv"] {
         if !is_in_path(tool) {
@@ -33,7 +33,7 @@ pub fn require(kinds: &[Kind]) -> Result<(), String> {
     }
 }
 
-pub fn is_in_path(tool: &str) -> bool {
+pub(crate) fn is_in_path(tool: &str) -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(tool).is_file()))
 }
 
@@ -55,7 +55,7 @@ fn file_system(path: &Path) -> Result<(String, String), String> {
 }
 
 /// Rejects tmpfs and ramfs. A sync costs nothing there, so the results would not apply to durable writes.
-pub fn refuse_memory_file_system(dir: &Path) -> Result<(), String> {
+pub(crate) fn refuse_memory_file_system(dir: &Path) -> Result<(), String> {
     match file_system(dir)?.0.as_str() {
         kind @ ("tmpfs" | "ramfs") => {
             Err(format!("{} is on {kind}, where a sync costs nothing; choose a disk with --dir", dir.display()))
@@ -65,7 +65,7 @@ pub fn refuse_memory_file_system(dir: &Path) -> Result<(), String> {
 }
 
 /// Raises the limit on open files to `count`, for this process and its children.
-pub fn allow_files(count: usize) -> Result<(), String> {
+pub(crate) fn allow_files(count: usize) -> Result<(), String> {
     let (count, limit) = (count as u64, getrlimit(Resource::Nofile));
     // `None` means unlimited.
     if limit.current.is_none_or(|current| current >= count) {
@@ -79,7 +79,7 @@ pub fn allow_files(count: usize) -> Result<(), String> {
 }
 
 /// Describes the CPU, memory, kernel and file system.
-pub fn hardware(options: &Options) -> Result<String, String> {
+pub(crate) fn hardware(options: &Options) -> Result<String, String> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let cpu_info = read("/proc/cpuinfo");
     let model = cpu_info
@@ -101,7 +101,7 @@ pub fn hardware(options: &Options) -> Result<String, String> {
 }
 
 /// Describes the hardware and the benchmark's setup, as Markdown.
-pub fn describe(options: &Options, kinds: &[Kind]) -> Result<String, String> {
+pub(crate) fn describe(options: &Options, kinds: &[Kind]) -> Result<String, String> {
     let mut text = format!(
         "{}; {} on CPU {}, generator on CPU {}; median of {} rounds of {} s, alternating.",
         hardware(options)?,
@@ -148,14 +148,14 @@ fn apache_version() -> String {
         .unwrap_or("of unknown version".into())
 }
 
-pub fn java_version() -> String {
+pub(crate) fn java_version() -> String {
     let output = Command::new("java").arg("-version").output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stderr).into_owned()).unwrap_or_default();
     text.lines().next().unwrap_or("unknown Java").replace('"', "")
 }
 
 /// Processor time used so far, in ticks of a hundredth of a second.
-pub struct Usage {
+pub(crate) struct Usage {
     /// User, nice and system time of the whole machine. Interrupts are left out: those of the network
     /// belong to the traffic that is measured.
     busy: u64,
@@ -167,7 +167,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    pub fn take(servers: &[u32]) -> Result<Usage, String> {
+    pub(crate) fn take(servers: &[u32]) -> Result<Usage, String> {
         let stat = fs::read_to_string("/proc/stat").map_err(|e| format!("/proc/stat: {e}"))?;
         let all: Vec<u64> = stat.lines().next().map(numbers).unwrap_or_default();
         // cpu user nice system idle iowait irq softirq steal
@@ -179,14 +179,14 @@ impl Usage {
     }
 
     /// CPU seconds that unrelated processes and the hypervisor have used since `before`.
-    pub fn unexplained_since(&self, before: &Usage) -> f64 {
+    pub(crate) fn unexplained_since(&self, before: &Usage) -> f64 {
         let others = (self.busy - before.busy).saturating_sub(self.ours.saturating_sub(before.ours));
         (others + self.stolen - before.stolen) as f64 / 100.0
     }
 }
 
 /// CPU seconds used by those threads of `pids` whose name contains `part`.
-pub fn thread_seconds(pids: &[u32], part: &str) -> f64 {
+pub(crate) fn thread_seconds(pids: &[u32], part: &str) -> f64 {
     let threads = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten());
     let ticks = threads.filter_map(|thread| {
         let text = fs::read_to_string(thread.path().join("stat")).ok()?;
@@ -198,12 +198,12 @@ pub fn thread_seconds(pids: &[u32], part: &str) -> f64 {
 }
 
 /// Processor seconds that these processes have used.
-pub fn process_seconds(pids: &[u32]) -> f64 {
+pub(crate) fn process_seconds(pids: &[u32]) -> f64 {
     pids.iter().filter_map(|pid| times(*pid)).map(|(own, _)| own).sum::<u64>() as f64 / 100.0
 }
 
 /// Resident bytes of a process (proc(5), `status`, VmRSS).
-pub fn resident_bytes(pid: u32) -> Result<u64, String> {
+pub(crate) fn resident_bytes(pid: u32) -> Result<u64, String> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).map_err(|e| format!("process {pid}: {e}"))?;
     let kib =
         status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());

@@ -11,7 +11,7 @@ use crate::scoreboard::ScoreboardArgs;
 
 /// The kinds of server that can be compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Kind {
+pub(crate) enum Kind {
     Apache,
     FloorEpoll,
     FloorUring,
@@ -23,11 +23,11 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub fn is_ours(self) -> bool {
+    pub(crate) fn is_ours(self) -> bool {
         matches!(self, Kind::Before | Kind::Ringkeeper | Kind::RingkeeperEpoll)
     }
 
-    pub fn is_floor(self) -> bool {
+    pub(crate) fn is_floor(self) -> bool {
         matches!(self, Kind::FloorEpoll | Kind::FloorUring)
     }
 }
@@ -47,7 +47,7 @@ impl fmt::Display for Kind {
 
 /// Hidden subcommands, with which the benchmark starts its own binary as a server.
 #[derive(clap::Subcommand, Clone, Debug)]
-pub enum Role {
+pub(crate) enum Role {
     /// Serves as the floor until killed
     #[command(hide = true)]
     Floor(FloorArgs),
@@ -56,7 +56,7 @@ pub enum Role {
 /// Compares Apache ZooKeeper and ringkeeper under the same load. A minimal server, the floor, is the baseline.
 #[derive(Parser, Clone, Debug)]
 #[command(name = "versus", args_conflicts_with_subcommands = true)]
-pub struct Options {
+pub(crate) struct Options {
     #[command(subcommand)]
     pub role: Option<Role>,
     /// Run short rounds, only to check that the benchmark works
@@ -152,7 +152,7 @@ pub struct Options {
 
 /// A workload, with the number of connections and of outstanding requests per connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Load {
+pub(crate) struct Load {
     pub workload: &'static str,
     pub connections: usize,
     pub outstanding: usize,
@@ -163,7 +163,7 @@ pub struct Load {
 }
 
 impl Load {
-    pub fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         let name = match self.workload {
             "read" => "reads",
             "write" => "writes",
@@ -175,7 +175,7 @@ impl Load {
     }
 
     /// The part of the generator's report whose latency this row is about.
-    pub fn latency_of(&self) -> &'static str {
+    pub(crate) fn latency_of(&self) -> &'static str {
         match self.workload {
             "read" => "reads",
             "write" => "writes",
@@ -185,7 +185,7 @@ impl Load {
 }
 
 #[derive(Clone, Debug)]
-pub enum Row {
+pub(crate) enum Row {
     Load(Load),
     Znodes,
     Start,
@@ -197,7 +197,7 @@ pub enum Row {
 }
 
 impl Row {
-    pub fn load(&self) -> Option<Load> {
+    pub(crate) fn load(&self) -> Option<Load> {
         match self {
             Row::Load(load) => Some(load.clone()),
             _ => None,
@@ -274,7 +274,7 @@ const ALL_OF_ENSEMBLES: [&str; 8] = [
 ];
 
 impl Options {
-    pub fn rows(&self) -> Result<Vec<Row>, String> {
+    pub(crate) fn rows(&self) -> Result<Vec<Row>, String> {
         let all: &[&str] = if self.ensemble { &ALL_OF_ENSEMBLES } else { &ALL };
         let all: Vec<String> = all.iter().copied().map(String::from).collect();
         let names = if self.rows.is_empty() { &all } else { &self.rows };
@@ -282,7 +282,7 @@ impl Options {
     }
 
     /// The selected kinds of server, in the order in which they are measured.
-    pub fn kinds(&self) -> Vec<Kind> {
+    pub(crate) fn kinds(&self) -> Vec<Kind> {
         let asked_for = |kind: &Kind| match self.only.is_empty() {
             _ if *kind == Kind::Before => self.before.is_some(),
             true => *kind != Kind::RingkeeperEpoll,
@@ -293,35 +293,35 @@ impl Options {
     }
 
     /// The selected kinds without the floor, which stores no znodes or sessions.
-    pub fn servers(&self) -> Vec<Kind> {
+    pub(crate) fn servers(&self) -> Vec<Kind> {
         self.kinds().into_iter().filter(|kind| !kind.is_floor()).collect()
     }
 
-    pub fn watchers(&self) -> &[usize] {
+    pub(crate) fn watchers(&self) -> &[usize] {
         if self.quick { &self.watchers[..1] } else { &self.watchers }
     }
 
-    pub fn start_znodes(&self) -> &[u64] {
+    pub(crate) fn start_znodes(&self) -> &[u64] {
         if self.quick { &self.start_znodes[..1] } else { &self.start_znodes }
     }
 
     /// The kinds whose startup is measured with this many znodes.
-    pub fn starters(&self, znodes: u64) -> Vec<Kind> {
+    pub(crate) fn starters(&self, znodes: u64) -> Vec<Kind> {
         let can = |kind: &Kind| *kind != Kind::Apache || znodes <= self.apache_start_max;
         self.servers().into_iter().filter(can).collect()
     }
 
-    pub fn rounds(&self) -> usize {
+    pub(crate) fn rounds(&self) -> usize {
         self.rounds.unwrap_or(if self.quick { 1 } else { 5 })
     }
 
-    pub fn duration(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         let usual = if self.ensemble { 10 } else { 5 };
         Duration::from_secs(self.seconds.unwrap_or(if self.quick { 2 } else { usual }))
     }
 
     /// The duration of the warm-up before the first round. Only Apache needs a long warm-up, for its JIT compiler.
-    pub fn warm_up(&self, kind: Kind) -> Duration {
+    pub(crate) fn warm_up(&self, kind: Kind) -> Duration {
         let usual = if self.ensemble { 60 } else { 20 };
         let seconds = self.warm_up.unwrap_or(if self.quick { 5 } else { usual });
         Duration::from_secs(if kind == Kind::Apache { seconds } else { seconds.min(2) })
@@ -329,17 +329,17 @@ impl Options {
 
     /// The unmeasured time at the start of each round. Apache gets more, because the JVM recompiles when the load
     /// changes.
-    pub fn lead_in(&self, kind: Kind) -> Duration {
+    pub(crate) fn lead_in(&self, kind: Kind) -> Duration {
         let least = Duration::from_millis(500);
         if kind == Kind::Apache && !self.quick { (self.duration() / 2).min(Duration::from_secs(2)) } else { least }
     }
 
     /// The number of rounds for measurements that restart the servers.
-    pub fn single_rounds(&self) -> usize {
+    pub(crate) fn single_rounds(&self) -> usize {
         self.rounds.unwrap_or(if self.quick { 1 } else { 3 }).min(3)
     }
 
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         if cfg!(debug_assertions) {
             return Err("this is a debug build; measure with `cargo bench --bench versus`".into());
         }

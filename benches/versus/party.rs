@@ -17,7 +17,7 @@ const ELECTION_PATIENCE: Duration = Duration::from_secs(60);
 const REST: Duration = Duration::from_secs(1);
 
 /// The servers of one kind that take part; killed when dropped.
-pub struct Party {
+pub(crate) struct Party {
     pub kind: Kind,
     pub servers: Vec<Server>,
 }
@@ -30,7 +30,7 @@ impl fmt::Display for Party {
 
 impl Party {
     /// Starts servers on empty data directories, three in an ensemble, and waits until all serve.
-    pub fn start(options: &Options, kind: Kind, manner: &Manner) -> Result<Party, String> {
+    pub(crate) fn start(options: &Options, kind: Kind, manner: &Manner) -> Result<Party, String> {
         let mut party = Party { kind, servers: Vec::new() };
         if !options.ensemble {
             let port = server::free_ports(1)?[0];
@@ -63,7 +63,7 @@ impl Party {
     }
 
     /// Waits until every server serves and, in an ensemble, one of them leads.
-    pub fn wait_until_it_serves(&mut self) -> Result<(), String> {
+    pub(crate) fn wait_until_it_serves(&mut self) -> Result<(), String> {
         for server in &mut self.servers {
             server.wait_until_it_serves()?;
         }
@@ -75,7 +75,7 @@ impl Party {
     }
 
     /// Waits for a leader, and returns its index in `servers`.
-    pub fn leader(&self) -> Result<usize, String> {
+    pub(crate) fn leader(&self) -> Result<usize, String> {
         if self.kind.is_floor() {
             return Ok(FLOOR_LEADER);
         }
@@ -92,7 +92,7 @@ impl Party {
     }
 
     /// The addresses of all servers, with the leader first or last. A load with one connection uses the first address.
-    pub fn addresses(&self, leader_last: bool) -> Result<String, String> {
+    pub(crate) fn addresses(&self, leader_last: bool) -> Result<String, String> {
         let mut addresses: Vec<String> = self.servers.iter().map(Server::address).collect();
         if self.is_ensemble() {
             let leader = addresses.remove(self.leader()?);
@@ -101,13 +101,13 @@ impl Party {
         Ok(addresses.join(","))
     }
 
-    pub fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.servers.iter().map(Server::pid).collect()
     }
 
     /// Resumes a standalone server, runs `measure`, and pauses the server again. Ensembles are never paused, because
     /// resuming would cause an election. An idle ensemble uses almost no CPU time.
-    pub fn alone<T>(&mut self, measure: impl FnOnce(&mut Party) -> Result<T, String>) -> Result<T, String> {
+    pub(crate) fn alone<T>(&mut self, measure: impl FnOnce(&mut Party) -> Result<T, String>) -> Result<T, String> {
         if self.is_ensemble() {
             return measure(self);
         }
@@ -118,12 +118,12 @@ impl Party {
     }
 
     /// Pauses a standalone server until its next measurement. Does nothing for an ensemble.
-    pub fn rest(&self) -> Result<(), String> {
+    pub(crate) fn rest(&self) -> Result<(), String> {
         if self.is_ensemble() { Ok(()) } else { self.servers[0].pause() }
     }
 
     /// Resident bytes of all servers together, as they are now.
-    pub fn resident_bytes(&self) -> Result<u64, String> {
+    pub(crate) fn resident_bytes(&self) -> Result<u64, String> {
         self.pids().into_iter().map(crate::machine::resident_bytes).sum()
     }
 }

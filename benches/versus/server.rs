@@ -25,7 +25,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The server settings that differ between measurements.
 #[derive(Clone, Copy)]
-pub struct Manner<'a> {
+pub(crate) struct Manner<'a> {
     /// The prefix of each server's directory name. The kind of server is appended.
     pub name: &'a str,
     /// Options of Apache's JVM.
@@ -43,13 +43,13 @@ pub struct Manner<'a> {
 
 impl<'a> Manner<'a> {
     /// The default settings.
-    pub fn plain(name: &'a str, jvm: &'a str) -> Manner<'a> {
+    pub(crate) fn plain(name: &'a str, jvm: &'a str) -> Manner<'a> {
         Manner { name, jvm, spin_us: 0, shards: None, snap_count: None, listen: "127.0.0.1", tls: false }
     }
 }
 
 /// A running server; killed when dropped.
-pub struct Server {
+pub(crate) struct Server {
     pub kind: Kind,
     pub tls: bool,
     child: Option<Child>,
@@ -64,7 +64,7 @@ pub struct Server {
 impl Server {
     /// Creates an empty data directory and a zoo.cfg, but does not start the server. In an ensemble, `member` has the
     /// server's id and the zoo.cfg lines that all members share.
-    pub fn prepare(
+    pub(crate) fn prepare(
         options: &Options,
         kind: Kind,
         manner: &Manner,
@@ -92,7 +92,7 @@ impl Server {
     }
 
     /// Makes a floor a member of an ensemble. It takes its role from the command line, because it reads no zoo.cfg.
-    pub fn set_floor_role(&mut self, leads: bool, quorum_port: u16) {
+    pub(crate) fn set_floor_role(&mut self, leads: bool, quorum_port: u16) {
         let role = if leads { "leader" } else { "follower" };
         self.command.extend(["--role", role, "--quorum-port", &quorum_port.to_string()].map(String::from));
     }
@@ -104,7 +104,7 @@ impl Server {
     }
 
     /// Starts the process and waits until it serves; returns how long that took.
-    pub fn launch(&mut self) -> Result<Duration, String> {
+    pub(crate) fn launch(&mut self) -> Result<Duration, String> {
         let start = Instant::now();
         self.spawn()?;
         self.wait_until_it_serves()?;
@@ -112,7 +112,7 @@ impl Server {
     }
 
     /// Starts the process.
-    pub fn spawn(&mut self) -> Result<(), String> {
+    pub(crate) fn spawn(&mut self) -> Result<(), String> {
         let log = fs::File::options()
             .create(true)
             .append(true)
@@ -133,12 +133,12 @@ impl Server {
     }
 
     /// Waits until a session can be opened and a read is answered.
-    pub fn wait_until_it_serves(&mut self) -> Result<(), String> {
+    pub(crate) fn wait_until_it_serves(&mut self) -> Result<(), String> {
         generator::first_read(self).map_err(|e| format!("{e}; see {}", self.dir.join("server.log").display()))
     }
 
     /// Deletes all data of a stopped member, except for `myid`.
-    pub fn empty(&self) -> Result<(), String> {
+    pub(crate) fn empty(&self) -> Result<(), String> {
         let data = self.dir.join("data");
         fs::remove_dir_all(&data)
             .and_then(|()| fs::create_dir_all(&data))
@@ -147,12 +147,12 @@ impl Server {
     }
 
     /// Whether the server reports that it is the leader.
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.says("Mode").is_some_and(|mode| mode == "leader")
     }
 
     /// Sends `srvr`, and returns the value of the field `name`.
-    pub fn says(&self, name: &str) -> Option<String> {
+    pub(crate) fn says(&self, name: &str) -> Option<String> {
         let ask = || -> std::io::Result<String> {
             let mut link = TcpStream::connect(("127.0.0.1", self.port))?;
             link.set_read_timeout(Some(WORD_PATIENCE))?;
@@ -165,38 +165,38 @@ impl Server {
     }
 
     /// The directory with the server's data and log.
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    pub fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.port
     }
 
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
     /// The key store and trust store options that the load generator needs for this server.
-    pub fn stores(&self) -> Vec<String> {
+    pub(crate) fn stores(&self) -> Vec<String> {
         if self.tls { tls::stores() } else { Vec::new() }
     }
 
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.as_ref().map_or(0, Child::id)
     }
 
     /// Whether the process is no longer running.
-    pub fn has_ended(&mut self) -> bool {
+    pub(crate) fn has_ended(&mut self) -> bool {
         self.child.as_mut().is_none_or(|child| !matches!(child.try_wait(), Ok(None)))
     }
 
     /// Pauses the process, so that it uses no CPU time while another server is measured.
-    pub fn pause(&self) -> Result<(), String> {
+    pub(crate) fn pause(&self) -> Result<(), String> {
         self.signal(Signal::STOP)
     }
 
-    pub fn resume(&self) -> Result<(), String> {
+    pub(crate) fn resume(&self) -> Result<(), String> {
         self.signal(Signal::CONT)
     }
 
@@ -206,7 +206,7 @@ impl Server {
     }
 
     /// Sends SIGTERM, or SIGKILL if `hard` is set, and waits until the process exits.
-    pub fn stop(&mut self, hard: bool) -> Result<(), String> {
+    pub(crate) fn stop(&mut self, hard: bool) -> Result<(), String> {
         self.signal(if hard { Signal::KILL } else { Signal::TERM })?;
         let start = Instant::now();
         while !self.has_ended() {
@@ -234,7 +234,7 @@ impl Drop for Server {
 }
 
 /// Finds unused ports below the ephemeral range, so that no outgoing connection takes a restarting member's port.
-pub fn free_ports(count: usize) -> Result<Vec<u16>, String> {
+pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>, String> {
     // Never return a port twice. An Apache member's quorum port looks free until that member becomes the leader.
     static LAST: AtomicU16 = AtomicU16::new(0);
     let first = (12_000 + (std::process::id() % 10_000) as u16).max(LAST.load(Ordering::Relaxed) + 1);

@@ -13,7 +13,7 @@ use crate::party::Party;
 use crate::server::Manner;
 
 /// A measurement that is one number; smaller is better.
-pub struct Single {
+pub(crate) struct Single {
     pub title: String,
     pub unit: &'static str,
     pub values: Vec<(Kind, f64)>,
@@ -24,7 +24,7 @@ type Values = Vec<Vec<f64>>;
 
 impl Single {
     /// Takes the median of each kind's values.
-    pub fn new(title: String, unit: &'static str, kinds: &[Kind], values: &mut [Vec<f64>]) -> Single {
+    pub(crate) fn new(title: String, unit: &'static str, kinds: &[Kind], values: &mut [Vec<f64>]) -> Single {
         let values = kinds.iter().zip(values).map(|(kind, values)| (*kind, median(values))).collect();
         Single { title, unit, values }
     }
@@ -41,7 +41,7 @@ const OTHER_FILES: usize = 1_000;
 
 /// Measures the time until all watchers of a znode are notified. The result is empty if the limit on open files is too
 /// low for `count` watchers.
-pub fn measure_watchers(options: &Options, kinds: &[Kind], count: usize) -> Result<Single, String> {
+pub(crate) fn measure_watchers(options: &Options, kinds: &[Kind], count: usize) -> Result<Single, String> {
     let title = format!("{count} watchers of one znode told");
     if let Err(why) = machine::allow_files(count + OTHER_FILES) {
         eprintln!("versus: {count} watchers are left out: {why}");
@@ -75,7 +75,7 @@ pub fn measure_watchers(options: &Options, kinds: &[Kind], count: usize) -> Resu
 }
 
 /// Memory per idle session, in a server that was just started.
-pub fn measure_sessions(options: &Options, kinds: &[Kind]) -> Result<Single, String> {
+pub(crate) fn measure_sessions(options: &Options, kinds: &[Kind]) -> Result<Single, String> {
     let mut values = nothing_yet(kinds);
     let count = options.sessions.to_string();
     for _ in 0..options.single_rounds() {
@@ -91,7 +91,7 @@ pub fn measure_sessions(options: &Options, kinds: &[Kind]) -> Result<Single, Str
 }
 
 /// Memory and disk with many znodes, and the memory of a second shard, which only ringkeeper has.
-pub fn measure_znodes(options: &Options, kinds: &[Kind]) -> Result<Vec<Single>, String> {
+pub(crate) fn measure_znodes(options: &Options, kinds: &[Kind]) -> Result<Vec<Single>, String> {
     let (mut resident, mut each, mut disk) = (nothing_yet(kinds), nothing_yet(kinds), nothing_yet(kinds));
     let mut further = Vec::new();
     let manner = Manner::plain("znodes", &options.jvm_znodes);
@@ -126,7 +126,7 @@ pub fn measure_znodes(options: &Options, kinds: &[Kind]) -> Result<Vec<Single>, 
 }
 
 /// How long a restart with many znodes takes until a read is answered.
-pub fn measure_start(options: &Options, kinds: &[Kind], znodes: u64) -> Result<Vec<Single>, String> {
+pub(crate) fn measure_start(options: &Options, kinds: &[Kind], znodes: u64) -> Result<Vec<Single>, String> {
     let (mut clean, mut killed) = (nothing_yet(kinds), nothing_yet(kinds));
     for (place, kind) in kinds.iter().enumerate() {
         let mut party = Party::start(options, *kind, &Manner::plain("start", &options.jvm_znodes))?;
@@ -149,14 +149,14 @@ pub fn measure_start(options: &Options, kinds: &[Kind], znodes: u64) -> Result<V
     ])
 }
 
-pub fn load_znodes(options: &Options, party: &Party, count: u64) -> Result<serde_json::Value, String> {
+pub(crate) fn load_znodes(options: &Options, party: &Party, count: u64) -> Result<serde_json::Value, String> {
     let count = count.to_string();
     let more = ["--root", "/znodes", "--keep", "--count", &count, "--value-bytes", "100"];
     generator::one_shot(options, party, "load-znodes", &more)
 }
 
 /// Memory of an ensemble that was just started and does nothing.
-pub fn measure_idle(options: &Options, kinds: &[Kind]) -> Result<Single, String> {
+pub(crate) fn measure_idle(options: &Options, kinds: &[Kind]) -> Result<Single, String> {
     let mut values = nothing_yet(kinds);
     for _ in 0..options.single_rounds() {
         for (kind, values) in kinds.iter().zip(&mut values) {
@@ -171,7 +171,7 @@ pub fn measure_idle(options: &Options, kinds: &[Kind]) -> Result<Single, String>
 }
 
 /// How long a follower with an empty disk takes until it serves, in an ensemble with many znodes.
-pub fn measure_fill(options: &Options, kinds: &[Kind]) -> Result<Single, String> {
+pub(crate) fn measure_fill(options: &Options, kinds: &[Kind]) -> Result<Single, String> {
     let mut values = nothing_yet(kinds);
     let mut parties = Vec::new();
     for kind in kinds {

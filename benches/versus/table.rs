@@ -8,7 +8,7 @@ use crate::single::Single;
 use crate::tails::Tail;
 use crate::tls::{Rate, TlsRow};
 
-pub fn rate(value: f64) -> String {
+pub(crate) fn rate(value: f64) -> String {
     match value {
         1e6.. => format!("{:.2} M/s", value / 1e6),
         1e3.. => format!("{:.1} k/s", value / 1e3),
@@ -21,7 +21,7 @@ fn seconds(value: f64) -> String {
     format!("{value:.2}")
 }
 
-pub fn micros(value: f64) -> String {
+pub(crate) fn micros(value: f64) -> String {
     if value >= 1e3 { format!("{:.2} ms", value / 1e3) } else { format!("{value:.0} us") }
 }
 
@@ -49,12 +49,12 @@ fn ratios(values: &[(Kind, f64)], kinds: &[Kind]) -> impl Iterator<Item = String
     rivals(kinds).map(move |kind| ratio(of(values, Kind::Ringkeeper), of(values, kind)))
 }
 
-pub fn line(cells: impl IntoIterator<Item = String>) -> String {
+pub(crate) fn line(cells: impl IntoIterator<Item = String>) -> String {
     format!("| {} |\n", cells.into_iter().collect::<Vec<_>>().join(" | "))
 }
 
 /// Formats a table header. The first column is left-aligned, and the others are right-aligned.
-pub fn heading(cells: Vec<String>) -> String {
+pub(crate) fn heading(cells: Vec<String>) -> String {
     let rule: Vec<&str> = (0..cells.len()).map(|place| if place == 0 { "---" } else { "--:" }).collect();
     format!("{}|{}|\n", line(cells), rule.join("|"))
 }
@@ -77,12 +77,12 @@ const FIGURES: [Figure; 5] = [
 ];
 
 /// Formats one table for each figure, with ringkeeper's ratios to Apache and to the floor's better result.
-pub fn load(results: &[LoadResult], kinds: &[Kind]) -> String {
+pub(crate) fn load(results: &[LoadResult], kinds: &[Kind]) -> String {
     explained(FIGURES.iter().map(|figure| table_of(figure, results, kinds)).collect::<Vec<_>>().join("\n"))
 }
 
 /// Adds a footnote for each kind of mark in the tables.
-pub fn explained(mut text: String) -> String {
+pub(crate) fn explained(mut text: String) -> String {
     if text.contains(" * ") {
         text += "\n\\* something else used the machine in most of these rounds\n";
     }
@@ -113,14 +113,14 @@ fn table_of(figure: &Figure, results: &[LoadResult], kinds: &[Kind]) -> String {
 }
 
 /// The footnote symbols for a result: `*` if other processes disturbed it, and `+` if the load generator was saturated.
-pub fn marks(disturbed: bool, generator: f64) -> String {
+pub(crate) fn marks(disturbed: bool, generator: f64) -> String {
     let star = if disturbed { " *" } else { "" };
     let dagger = if generator > GENERATOR_LIMIT { " +" } else { "" };
     format!("{star}{dagger}")
 }
 
 /// The rows of TLS: a table of rates, and a table of the servers' CPU time.
-pub fn tls(rows: &[TlsRow], kinds: &[Kind]) -> String {
+pub(crate) fn tls(rows: &[TlsRow], kinds: &[Kind]) -> String {
     let with_marks = |one: &Rate| {
         let resumed = one.resumed.map_or(String::new(), |share| format!(" ({:.0} % resumed)", share * 100.0));
         rate(one.per_s) + &marks(one.disturbed, one.generator) + &resumed
@@ -147,7 +147,7 @@ pub fn tls(rows: &[TlsRow], kinds: &[Kind]) -> String {
 }
 
 /// Formats the measurements that consist of one number each. Smaller is better.
-pub fn single(singles: &[Single], kinds: &[Kind]) -> String {
+pub(crate) fn single(singles: &[Single], kinds: &[Kind]) -> String {
     let mut names = vec!["measurement".to_owned()];
     names.extend(kinds.iter().map(Kind::to_string).chain(ratio_titles(kinds)));
     let mut text = heading(names);
@@ -168,7 +168,7 @@ pub fn single(singles: &[Single], kinds: &[Kind]) -> String {
 
 /// Formats the tail latencies. Each has its ratio to the same server's undisturbed latency, and each row has
 /// ringkeeper's ratio to Apache.
-pub fn tails(tails: &[Tail], kinds: &[Kind]) -> String {
+pub(crate) fn tails(tails: &[Tail], kinds: &[Kind]) -> String {
     let mut names = vec!["p99.9 at half load, while".to_owned()];
     names.extend(kinds.iter().flat_map(|kind| [kind.to_string(), "to quiet".into()]).chain(ratio_titles(kinds)));
     let mut text = heading(names);

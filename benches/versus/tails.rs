@@ -26,13 +26,13 @@ const SNAP_COUNT: u32 = 10_000;
 const LOAD: Load = Load { workload: "mixed", connections: 128, outstanding: 1, at_follower: false, spin: false };
 
 /// One row of the table: p99.9 in microseconds for each kind of server. A server that failed has no entry.
-pub struct Tail {
+pub(crate) struct Tail {
     pub beside: String,
     pub p999_us: Vec<(Kind, f64)>,
 }
 
 /// Measures all rows. The first row has no disturbance.
-pub fn measure(options: &Options, kinds: &[Kind]) -> Result<Vec<Tail>, String> {
+pub(crate) fn measure(options: &Options, kinds: &[Kind]) -> Result<Vec<Tail>, String> {
     let titles = DISTURBANCES.iter().map(|(_, title)| title.to_string());
     let snapshots = format!("snapshots of {} znodes are written", options.znodes);
     let mut tails: Vec<Tail> = std::iter::once("nothing else".to_string())

@@ -11,7 +11,8 @@ use crate::server::Manner;
 use crate::single::Single;
 
 const CERTIFICATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates");
-pub const TERMS: &str = "TLS 1.3 with X25519 and AES-256-GCM; server and clients show certificates with P-256 keys.";
+pub(crate) const TERMS: &str =
+    "TLS 1.3 with X25519 and AES-256-GCM; server and clients show certificates with P-256 keys.";
 /// The workloads, each with the number of outstanding requests on each of 128 connections.
 const LOADS: [(&str, usize); 3] = [("read", 1), ("read", 16), ("mixed", 1)];
 /// The generator's measurements of handshakes, with the titles of their rows.
@@ -20,7 +21,7 @@ const HANDSHAKES: [(&str, &str); 2] = [("handshakes", "full handshakes"), ("resu
 const SESSIONS_MAX: u64 = 1_000;
 
 /// Medians of one row for one party.
-pub struct Rate {
+pub(crate) struct Rate {
     pub kind: Kind,
     pub per_s: f64,
     /// CPU time of the server for one operation or handshake.
@@ -31,14 +32,14 @@ pub struct Rate {
     pub resumed: Option<f64>,
 }
 
-pub struct TlsRow {
+pub(crate) struct TlsRow {
     pub title: String,
     pub secure: Vec<Rate>,
     pub plain: Option<Rate>,
 }
 
 /// The lines of zoo.cfg for a server whose only port speaks TLS.
-pub fn settings(listen: &str, port: u16) -> String {
+pub(crate) fn settings(listen: &str, port: u16) -> String {
     format!(
         "secureClientPort={port}\nsecureClientPortAddress={listen}\n\
          serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
@@ -50,11 +51,11 @@ pub fn settings(listen: &str, port: u16) -> String {
 }
 
 /// The generator's options for such a server.
-pub fn stores() -> Vec<String> {
+pub(crate) fn stores() -> Vec<String> {
     vec![format!("--trust-store={CERTIFICATES}/authority.pem"), format!("--key-store={CERTIFICATES}/client.pem")]
 }
 
-pub fn measure(options: &Options, kinds: &[Kind]) -> Result<(Vec<TlsRow>, Single), String> {
+pub(crate) fn measure(options: &Options, kinds: &[Kind]) -> Result<(Vec<TlsRow>, Single), String> {
     let (mut parties, memory) = start(options, kinds)?;
     parties.extend(load::warm_parties(options, &[Kind::Ringkeeper], &Manner::plain("plain", &options.jvm))?);
     let mut rows = Vec::new();

@@ -254,7 +254,7 @@ impl From<BenchArgs> for BenchCommand {
 
 /// The arguments, and the login of each session.
 #[derive(Clone)]
-pub struct Run {
+pub(crate) struct Run {
     pub args: BenchArgs,
     pub login: Option<Login>,
 }

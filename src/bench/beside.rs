@@ -17,7 +17,7 @@ use super::session::{self, Opened, Session};
 use super::{Beside, Run, plan, system, wire};
 
 /// The most connections that a disturbance has.
-pub const CONNECTIONS_MAX: usize = STORM_CLIENTS + 1;
+pub(crate) const CONNECTIONS_MAX: usize = STORM_CLIENTS + 1;
 
 const STORM_CLIENTS: usize = 1000;
 /// Just below the maximum size of a request (`jute.maxbuffer`, 1 MiB).
@@ -28,7 +28,7 @@ const LIST_NAMES: u64 = 100_000;
 const UNREAD_REPLIES: i32 = 64;
 
 /// A disturbance that is ready to start: its znodes have been created.
-pub struct Disturbance {
+pub(crate) struct Disturbance {
     what: Beside,
     servers: Vec<Endpoint>,
     path: String,
@@ -36,7 +36,7 @@ pub struct Disturbance {
 }
 
 /// The report of a disturbance.
-pub struct DisturbanceReport {
+pub(crate) struct DisturbanceReport {
     pub what: String,
     /// The number of repetitions.
     pub times: u64,
@@ -47,7 +47,7 @@ pub struct DisturbanceReport {
 
 impl Disturbance {
     /// Makes the znodes it needs below `root`, which exists.
-    pub fn prepare(what: Beside, args: &Run, root: &str) -> Result<Disturbance, String> {
+    pub(crate) fn prepare(what: Beside, args: &Run, root: &str) -> Result<Disturbance, String> {
         let servers = endpoint::resolve(args)?;
         let path = format!("{root}/beside");
         let mut session = Session::open(&servers, 30_000)?;
@@ -61,7 +61,7 @@ impl Disturbance {
     }
 
     /// Runs on a new thread from `begin` until `end`, or until `stop` is set.
-    pub fn start(
+    pub(crate) fn start(
         self,
         begin: Instant,
         end: Instant,

@@ -23,7 +23,7 @@ struct Pending {
     request: RequestInfo,
 }
 
-pub struct Conn {
+pub(crate) struct Conn {
     stream: Stream,
     token: Token,
     /// The workload's state for this connection, such as the znodes that it has created.
@@ -56,7 +56,7 @@ fn xid_after(xid: i32) -> i32 {
 
 impl Conn {
     /// Takes over a connection whose handshake is done. `timeout_ms` is the session's.
-    pub fn new(stream: Stream, timeout_ms: u32, id: u32, outstanding: usize, plan: &Plan) -> Conn {
+    pub(crate) fn new(stream: Stream, timeout_ms: u32, id: u32, outstanding: usize, plan: &Plan) -> Conn {
         Conn {
             stream,
             token: Token(0),
@@ -75,18 +75,18 @@ impl Conn {
         }
     }
 
-    pub fn register(&mut self, registry: &Registry, token: Token) -> Result<(), String> {
+    pub(crate) fn register(&mut self, registry: &Registry, token: Token) -> Result<(), String> {
         self.token = token;
         self.stream.register(registry, token).map_err(|e| e.to_string())
     }
 
-    pub fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.in_flight
     }
 
     /// Puts the next request into the outgoing buffer. `start_ns` is what its latency counts from.
     #[inline]
-    pub fn issue(&mut self, plan: &Plan, rng: &mut SplitMix64, start_ns: u64) {
+    pub(crate) fn issue(&mut self, plan: &Plan, rng: &mut SplitMix64, start_ns: u64) {
         debug_assert!(self.in_flight < self.ring.len());
         let request = plan.next(rng, &mut self.workload_state, self.next_xid, &mut self.out);
         let mut at = self.head + self.in_flight;
@@ -100,7 +100,7 @@ impl Conn {
     }
 
     /// Writes as much of the output buffer as the socket accepts.
-    pub fn flush(&mut self, registry: &Registry, now: u64) -> Result<(), String> {
+    pub(crate) fn flush(&mut self, registry: &Registry, now: u64) -> Result<(), String> {
         self.last_flush_ns = now;
         while self.written < self.out.len() {
             match self.stream.write(&self.out[self.written..]) {
@@ -130,12 +130,12 @@ impl Conn {
         self.stream.reregister(registry, self.token, interest).map_err(|e| e.to_string())
     }
 
-    pub fn has_unwritten(&self) -> bool {
+    pub(crate) fn has_unwritten(&self) -> bool {
         self.written < self.out.len()
     }
 
     /// Sends a ping if the session would otherwise fall silent for a third of its timeout.
-    pub fn ping_if_idle(&mut self, registry: &Registry, now: u64) -> Result<(), String> {
+    pub(crate) fn ping_if_idle(&mut self, registry: &Registry, now: u64) -> Result<(), String> {
         if now.saturating_sub(self.last_flush_ns) < self.ping_after_idle_ns || self.has_unwritten() {
             return Ok(());
         }
@@ -147,7 +147,7 @@ impl Conn {
     ///
     /// Set `until_empty` if the server has closed its side. Epoll reports nothing further in that case, so this call
     /// must read to the end of the stream.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         inbuf: &mut Vec<u8>,
         until_empty: bool,
@@ -223,7 +223,7 @@ impl Conn {
     }
 
     /// Ends the session as a client does; the server need not wait for its timeout.
-    pub fn close(mut self, registry: &Registry) {
+    pub(crate) fn close(mut self, registry: &Registry) {
         wire::header_only(&mut self.out, self.next_xid, wire::op::CLOSE_SESSION);
         // The measurement is over, so an error no longer matters.
         let _ = self.flush(registry, self.last_flush_ns);
@@ -231,4 +231,4 @@ impl Conn {
 }
 
 /// The minimum buffer space for a read. It is large, so that one system call returns many replies.
-pub const READ_BYTES_MIN: usize = 64 << 10;
+pub(crate) const READ_BYTES_MIN: usize = 64 << 10;

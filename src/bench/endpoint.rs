@@ -18,7 +18,7 @@ const CONNECTIONS_PER_SOURCE: usize = 20_000;
 
 /// One server of `--server`.
 #[derive(Clone)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     pub address: SocketAddr,
     /// The host as the user wrote it.
     pub host: String,
@@ -27,7 +27,7 @@ pub struct Endpoint {
 }
 
 /// Resolves `host:port[,host:port...]`.
-pub fn resolve(args: &Run) -> Result<Vec<Endpoint>, String> {
+pub(crate) fn resolve(args: &Run) -> Result<Vec<Endpoint>, String> {
     let one = |server: &str| {
         let mut found =
             server.to_socket_addrs().map_err(|e| format!("--server `{server}`: {e} (expected host:port)"))?;
@@ -58,12 +58,12 @@ impl From<OpenError> for String {
     }
 }
 
-pub static ANY_SESSION_GRANTED: AtomicBool = AtomicBool::new(false);
+pub(crate) static ANY_SESSION_GRANTED: AtomicBool = AtomicBool::new(false);
 
 impl Endpoint {
     /// Connects and writes the `first` bytes. [`Stream::finish_handshake`] must follow. `number` is the index of this
     /// connection in the benchmark run. `timeout` applies to connecting and to every later read.
-    pub fn connect_and_send(&self, number: usize, timeout: Duration, first: &[u8]) -> Result<Stream, OpenError> {
+    pub(crate) fn connect_and_send(&self, number: usize, timeout: Duration, first: &[u8]) -> Result<Stream, OpenError> {
         let socket = connect(self.address, number, timeout).map_err(|e| self.connect_error(&e))?;
         socket.set_nodelay(true).map_err(|e| e.to_string())?;
         socket.set_read_timeout(Some(timeout)).map_err(|e| e.to_string())?;
@@ -75,7 +75,7 @@ impl Endpoint {
 
     /// A server at its limit accepts a connection and closes it at once. If that happens before `connect` returns,
     /// Linux reports a reset or a broken pipe.
-    pub fn connect_error(&self, error: &io::Error) -> OpenError {
+    pub(crate) fn connect_error(&self, error: &io::Error) -> OpenError {
         match error.kind() {
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => self.handshake_error(&error.to_string()),
             _ => format!("cannot connect to {self}: {error}").into(),
@@ -84,7 +84,7 @@ impl Endpoint {
 
     /// The error for a failed handshake. If the server closed the connection although earlier handshakes succeeded, the
     /// cause is taken to be its connection limit.
-    pub fn handshake_error(&self, error: &str) -> OpenError {
+    pub(crate) fn handshake_error(&self, error: &str) -> OpenError {
         let has_hung_up = ["reset", "Broken pipe", CLOSED_BY_SERVER].iter().any(|words| error.contains(words));
         let is_at_limit = has_hung_up && ANY_SESSION_GRANTED.load(Ordering::Relaxed);
         let why = match is_at_limit {

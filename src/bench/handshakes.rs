@@ -32,7 +32,7 @@ struct Sample {
     generator_cpu: f64,
 }
 
-pub fn measure(args: &Run) -> Result<(), String> {
+pub(crate) fn measure(args: &Run) -> Result<(), String> {
     let client = args.stores.client.as_ref().ok_or("this measurement needs --trust-store")?;
     let resumes = args.measure == Some(Measure::ResumedHandshakes);
     let (servers, cpus) = (endpoint::resolve(args)?, args.cpus()?);

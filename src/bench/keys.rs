@@ -3,19 +3,19 @@
 use ringkeeper_wire::base::SplitMix64;
 
 /// Draws numbers below `keys`.
-pub struct Keys {
+pub(crate) struct Keys {
     keys: u64,
     zipfian: Option<Zipfian>,
 }
 
 impl Keys {
-    pub fn new(keys: usize, zipfian: bool) -> Keys {
+    pub(crate) fn new(keys: usize, zipfian: bool) -> Keys {
         Keys { keys: keys as u64, zipfian: zipfian.then(Zipfian::new) }
     }
 
     /// The next key, and 32 random bits that do not depend on it.
     #[inline]
-    pub fn draw(&self, rng: &mut SplitMix64) -> (usize, u64) {
+    pub(crate) fn draw(&self, rng: &mut SplitMix64) -> (usize, u64) {
         let random = rng.next_u64();
         let key = match &self.zipfian {
             // Scales the high 32 bits to the number of keys, without a division.

@@ -70,7 +70,7 @@ impl ThreadCpuTime {
 }
 
 /// The result of a benchmark run.
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub tally: Tally,
     /// Length of the window in seconds.
     pub seconds: f64,
@@ -84,7 +84,7 @@ pub struct Outcome {
 
 /// Opens the connections, runs warm-up and window, and returns what was measured.
 /// The plan's znodes must have been prepared below `root`.
-pub fn run(args: &Run, keys: &KeyArgs, root: &str, plan: Plan) -> Result<Outcome, String> {
+pub(crate) fn run(args: &Run, keys: &KeyArgs, root: &str, plan: Plan) -> Result<Outcome, String> {
     let servers = endpoint::resolve(args)?;
     let cpus = args.cpus()?;
     let plan = Arc::new(plan);

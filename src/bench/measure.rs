@@ -13,13 +13,13 @@ use super::session::{self, Opened, Session};
 use super::{KeyArgs, Run, Workload, report, system, wire};
 
 /// Creates the benchmark run's root znode, and returns the session for further setup.
-pub fn create_root(args: &Run, root: &str) -> Result<Session, String> {
+pub(crate) fn create_root(args: &Run, root: &str) -> Result<Session, String> {
     let mut session = Session::open(&endpoint::resolve(args)?, 30_000)?;
     create_all(&mut session, 1, |_| root.to_string(), b"").map(|()| session)
 }
 
 /// Creates the znodes that a workload needs below `root`.
-pub fn prepare(mut session: Session, args: &Run, keys: &KeyArgs, root: &str, plan: &Plan) -> Result<(), String> {
+pub(crate) fn prepare(mut session: Session, args: &Run, keys: &KeyArgs, root: &str, plan: &Plan) -> Result<(), String> {
     let data = plan::value(args.value_bytes);
     if let Plan::Mix(mix) = plan {
         session.pipeline(
@@ -49,7 +49,7 @@ pub fn prepare(mut session: Session, args: &Run, keys: &KeyArgs, root: &str, pla
 }
 
 /// Deletes the benchmark run's znodes, unless `--keep` is set.
-pub fn clean_up(args: &Run, root: &str) -> Result<(), String> {
+pub(crate) fn clean_up(args: &Run, root: &str) -> Result<(), String> {
     if args.keep {
         return Ok(());
     }
@@ -67,14 +67,19 @@ pub fn clean_up(args: &Run, root: &str) -> Result<(), String> {
 }
 
 /// Like `clean_up`, with one retry, because the load's closed connections may still count towards the server's limit.
-pub fn clean_up_after_load(args: &Run, root: &str) -> Result<(), String> {
+pub(crate) fn clean_up_after_load(args: &Run, root: &str) -> Result<(), String> {
     clean_up(args, root).or_else(|_| {
         std::thread::sleep(super::CLOSE_DELAY);
         clean_up(args, root)
     })
 }
 
-pub fn create_all(session: &mut Session, count: u64, path: impl Fn(u64) -> String, data: &[u8]) -> Result<(), String> {
+pub(crate) fn create_all(
+    session: &mut Session,
+    count: u64,
+    path: impl Fn(u64) -> String,
+    data: &[u8],
+) -> Result<(), String> {
     session.pipeline(
         count,
         |number, xid, out| wire::create(out, xid, &path(number), data),
@@ -82,7 +87,7 @@ pub fn create_all(session: &mut Session, count: u64, path: impl Fn(u64) -> Strin
     )
 }
 
-pub fn create_in_multis(
+pub(crate) fn create_in_multis(
     session: &mut Session,
     count: u64,
     creates_per_multi: u64,
@@ -110,7 +115,7 @@ fn check_created(path: &str, err: i32) -> Result<(), String> {
 }
 
 /// Opens `--connections` sessions, and prints the progress.
-pub fn open_sessions(args: &Run, servers: &[Endpoint]) -> Result<Vec<Opened>, String> {
+pub(crate) fn open_sessions(args: &Run, servers: &[Endpoint]) -> Result<Vec<Opened>, String> {
     let mut reported_at = Instant::now();
     session::open_many(servers, args.connections(), 60_000, |count| {
         if reported_at.elapsed() >= Duration::from_secs(2) {
@@ -121,12 +126,12 @@ pub fn open_sessions(args: &Run, servers: &[Endpoint]) -> Result<Vec<Opened>, St
     .map_err(String::from)
 }
 
-pub fn require_server_pids(args: &Run) -> Result<&[u32], String> {
+pub(crate) fn require_server_pids(args: &Run) -> Result<&[u32], String> {
     if args.server_pid.is_empty() { Err("this measurement needs --server-pid".into()) } else { Ok(&args.server_pid) }
 }
 
 /// Measures the server's memory per idle session.
-pub fn idle_sessions(args: &Run) -> Result<(), String> {
+pub(crate) fn idle_sessions(args: &Run) -> Result<(), String> {
     let pids = require_server_pids(args)?;
     let servers = endpoint::resolve(args)?;
     // Open one session first, so that the server's one-time allocations are not counted.
@@ -153,7 +158,7 @@ pub fn idle_sessions(args: &Run) -> Result<(), String> {
 }
 
 /// Resident memory once it no longer changes by more than a thousandth in half a second (at most 10 s).
-pub fn stable_memory(pids: &[u32]) -> Result<u64, String> {
+pub(crate) fn stable_memory(pids: &[u32]) -> Result<u64, String> {
     let mut last = system::resident_bytes(pids)?;
     for _ in 0..20 {
         std::thread::sleep(Duration::from_millis(500));
@@ -167,7 +172,7 @@ pub fn stable_memory(pids: &[u32]) -> Result<u64, String> {
 }
 
 /// Creates `--count` znodes as /root/xxx/yyy, a thousand below each parent, and reports memory.
-pub fn load_znodes(args: &Run) -> Result<(), String> {
+pub(crate) fn load_znodes(args: &Run) -> Result<(), String> {
     const FAN_OUT: u64 = 1000;
     let servers = endpoint::resolve(args)?;
     // Memory is measured only with `--server-pid`.
@@ -222,7 +227,7 @@ pub fn load_znodes(args: &Run) -> Result<(), String> {
 }
 
 /// Measures the time until the server grants a session and answers a read.
-pub fn first_read(args: &Run) -> Result<(), String> {
+pub(crate) fn first_read(args: &Run) -> Result<(), String> {
     let server = &endpoint::resolve(args)?[0];
     let took = session::wait_until_served(server, Duration::from_secs(300))?;
     report::print_measure(args, json!({ "measure": "first-read", "ms": took.as_secs_f64() * 1e3 }));

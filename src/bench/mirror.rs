@@ -20,7 +20,7 @@ use super::{system, wire};
 /// A deliberate fault. The first number selects the request: `Error(5)` affects the fifth request of each connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(not(test), allow(dead_code, reason = "the faults are for the tests"))]
-pub enum Fault {
+pub(crate) enum Fault {
     None,
     /// Answers NoNode.
     Error(i32),
@@ -35,7 +35,7 @@ pub enum Fault {
 }
 
 /// A mirror on a thread of its own; it ends when this is dropped.
-pub struct Mirror {
+pub(crate) struct Mirror {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
     thread: Option<std::thread::JoinHandle<()>>,
@@ -43,7 +43,7 @@ pub struct Mirror {
 
 impl Mirror {
     /// Starts a mirror on a free port, pinned to `cpu`, whose znodes have `value_bytes` bytes of data.
-    pub fn start(cpu: Option<usize>, value_bytes: usize, fault: Fault) -> Result<Mirror, String> {
+    pub(crate) fn start(cpu: Option<usize>, value_bytes: usize, fault: Fault) -> Result<Mirror, String> {
         let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).map_err(|e| e.to_string())?;
         let address = listener.local_addr().map_err(|e| e.to_string())?;
         let stop = Arc::new(AtomicBool::new(false));
@@ -60,7 +60,7 @@ impl Mirror {
         Ok(Mirror { address, stop, thread: Some(thread) })
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }

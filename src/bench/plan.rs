@@ -17,22 +17,22 @@ use super::{BenchArgs, KeyArgs, Workload, wire};
 
 /// Reads and writes are counted and timed separately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub(crate) enum Kind {
     Read = 0,
     Write = 1,
 }
 
 /// The kind of a request, so that its reply can be checked and counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RequestInfo {
+pub(crate) struct RequestInfo {
     pub kind: Kind,
     /// Whether the request is a multi. A multi reports its failure in the body of the reply, not in the header.
     pub multi: bool,
 }
 
 impl RequestInfo {
-    pub const READ: RequestInfo = RequestInfo { kind: Kind::Read, multi: false };
-    pub const WRITE: RequestInfo = RequestInfo { kind: Kind::Write, multi: false };
+    pub(crate) const READ: RequestInfo = RequestInfo { kind: Kind::Read, multi: false };
+    pub(crate) const WRITE: RequestInfo = RequestInfo { kind: Kind::Write, multi: false };
 }
 
 /// One encoded frame that serves for all keys. With millions of keys, a frame per key would cause cache misses.
@@ -101,14 +101,14 @@ const KEY_DIGITS: usize = 7;
 const PLACEHOLDER: &[u8; 16] = b"################";
 
 /// A workload, ready to be sent.
-pub enum Plan {
+pub(crate) enum Plan {
     Templates(Templates),
     Mix(Mix),
 }
 
 impl Plan {
     /// The longest request, in bytes. A buffer needs this much for each outstanding request.
-    pub fn request_bytes_max(&self) -> usize {
+    pub(crate) fn request_bytes_max(&self) -> usize {
         match self {
             Plan::Templates(templates) => templates.request_bytes_max(),
             Plan::Mix(mix) => mix.request_bytes_max(),
@@ -116,7 +116,7 @@ impl Plan {
     }
 
     /// The workload's predominant kind of request. Requests that were due but never sent count as this kind.
-    pub fn predominant_kind(&self) -> Kind {
+    pub(crate) fn predominant_kind(&self) -> Kind {
         match self {
             Plan::Templates(templates) => templates.predominant_kind(),
             Plan::Mix(mix) => mix.predominant_kind(),
@@ -124,7 +124,7 @@ impl Plan {
     }
 
     /// The first state of the benchmark run's connection `number`.
-    pub fn new_conn_state(&self, number: u32) -> ConnState {
+    pub(crate) fn new_conn_state(&self, number: u32) -> ConnState {
         match self {
             Plan::Templates(_) => ConnState::new(number),
             Plan::Mix(mix) => mix.new_conn_state(number),
@@ -133,7 +133,7 @@ impl Plan {
 
     /// Appends the connection's next request to `out`, and returns its kind.
     #[inline]
-    pub fn next(&self, rng: &mut SplitMix64, state: &mut ConnState, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
+    pub(crate) fn next(&self, rng: &mut SplitMix64, state: &mut ConnState, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
         match self {
             Plan::Templates(templates) => templates.next(rng, state.conn, state.step, xid, out),
             Plan::Mix(mix) => mix.next(rng, state, xid, out),
@@ -142,7 +142,7 @@ impl Plan {
 }
 
 /// A workload of requests that differ in their key alone.
-pub struct Templates {
+pub(crate) struct Templates {
     workload: Workload,
     reads: Template,
     writes: Template,
@@ -156,13 +156,13 @@ pub struct Templates {
 }
 
 /// Printable bytes without an obvious pattern, so that no server gains by compressing them.
-pub fn value(bytes: usize) -> Vec<u8> {
+pub(crate) fn value(bytes: usize) -> Vec<u8> {
     let mut rng = SplitMix64(1);
     (0..bytes).map(|_| b'!' + (rng.next_u64() >> 32) as u8 % 94).collect()
 }
 
 /// The path of key number `key` below `root`; all keys have paths of one length.
-pub fn key_path(root: &str, key: usize) -> String {
+pub(crate) fn key_path(root: &str, key: usize) -> String {
     format!("{root}/k{key:07}")
 }
 
@@ -192,7 +192,7 @@ fn encode_extension(out: &mut Vec<u8>, extension: Extension, key: &str, data: &[
 }
 
 impl Templates {
-    pub fn new(args: &BenchArgs, key_args: &KeyArgs, root: &str) -> Templates {
+    pub(crate) fn new(args: &BenchArgs, key_args: &KeyArgs, root: &str) -> Templates {
         let data = value(args.value_bytes);
         let path = |key: usize| key_path(root, key);
         let new_path = |key: usize| format!("{}/{}", path(key), std::str::from_utf8(PLACEHOLDER).expect("ASCII"));

@@ -12,7 +12,7 @@ use super::{BenchArgs, KeyArgs, wire};
 const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999)];
 
 /// Latencies in microseconds.
-pub fn latency_json(latency: &Histogram<u64>, count: u64, seconds: f64) -> Value {
+pub(crate) fn latency_json(latency: &Histogram<u64>, count: u64, seconds: f64) -> Value {
     let mut value = json!({ "count": count, "per_s": count as f64 / seconds });
     if !latency.is_empty() {
         for (name, quantile) in QUANTILES {
@@ -24,7 +24,7 @@ pub fn latency_json(latency: &Histogram<u64>, count: u64, seconds: f64) -> Value
     value
 }
 
-pub fn load_json(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) -> Value {
+pub(crate) fn load_json(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) -> Value {
     let tally = &outcome.tally;
     let count: u64 = tally.count.iter().sum();
     let per_s = count as f64 / outcome.seconds;
@@ -102,7 +102,7 @@ fn print_cpu(args: &BenchArgs, value: &Value) {
 }
 
 /// Prints the report of a workload or an application.
-pub fn print(args: &BenchArgs, value: &Value) {
+pub(crate) fn print(args: &BenchArgs, value: &Value) {
     match value["application"].as_str() {
         _ if args.output.json => outln!("{value}"),
         Some(name) => print_application(args, name, value),
@@ -162,7 +162,7 @@ fn print_load(args: &BenchArgs, value: &Value) {
 }
 
 /// Prints the result of a one-shot measurement.
-pub fn print_measure(args: &BenchArgs, value: Value) {
+pub(crate) fn print_measure(args: &BenchArgs, value: Value) {
     if args.output.json {
         outln!("{value}");
         return;
@@ -177,7 +177,7 @@ pub fn print_measure(args: &BenchArgs, value: Value) {
 }
 
 /// Formats microseconds as us, ms or s, depending on their size.
-pub fn human_micros(micros: f64) -> String {
+pub(crate) fn human_micros(micros: f64) -> String {
     match micros {
         m if m < 1e3 => format!("{m:.0} us"),
         m if m < 1e6 => format!("{:.2} ms", m / 1e3),

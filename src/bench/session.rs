@@ -14,10 +14,10 @@ const NO_NODE: i32 = -101;
 const NOT_EMPTY: i32 = -111;
 
 /// The cause that an error names when the stream ends before a reply.
-pub const CLOSED_BY_SERVER: &str = "the server closed the connection";
+pub(crate) const CLOSED_BY_SERVER: &str = "the server closed the connection";
 
 /// The timeout for a single reply.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an attempt to reach a starting server may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The maximum number of requests in flight during setup. It is below Apache's `globalOutstandingLimit` of 1000.
@@ -29,7 +29,7 @@ const PIPELINE_BYTES: usize = 128 << 10;
 const CONCURRENT_HANDSHAKES_MAX: usize = 32;
 
 /// A connection whose handshake is done.
-pub struct Opened {
+pub(crate) struct Opened {
     pub stream: Stream,
     /// The session timeout the server granted, in milliseconds.
     pub timeout_ms: u32,
@@ -37,7 +37,7 @@ pub struct Opened {
 
 /// Opens `count` sessions, spread over `servers`, many handshakes at a time. Open sessions are kept
 /// alive meanwhile.
-pub fn open_many(
+pub(crate) fn open_many(
     servers: &[Endpoint],
     count: usize,
     timeout_ms: u32,
@@ -58,7 +58,12 @@ pub fn open_many(
 
 /// Opens `count` sessions concurrently. `first` is the index of the first of them in the benchmark run. Yields the CPU
 /// after each step, so that `--beside connect-storm` does not delay the load threads.
-pub fn open_batch(servers: &[Endpoint], first: usize, count: usize, timeout_ms: u32) -> Result<Vec<Opened>, OpenError> {
+pub(crate) fn open_batch(
+    servers: &[Endpoint],
+    first: usize,
+    count: usize,
+    timeout_ms: u32,
+) -> Result<Vec<Opened>, OpenError> {
     let mut streams = Vec::with_capacity(count);
     for number in first..first + count {
         let server = &servers[number % servers.len()];
@@ -79,7 +84,7 @@ pub fn open_batch(servers: &[Endpoint], first: usize, count: usize, timeout_ms: 
 }
 
 /// Asks for linearizable reads on this connection.
-pub fn linearize(opened: Opened) -> Result<Opened, String> {
+pub(crate) fn linearize(opened: Opened) -> Result<Opened, String> {
     let (timeout_ms, mut session) = (opened.timeout_ms, Session::from_opened(opened));
     let scheme = ringkeeper_wire::codec::extension::announced::LINEARIZABLE.as_bytes();
     // ringkeeper turns this option on when it receives an auth request with a special scheme.
@@ -102,7 +107,7 @@ fn ping_all(sessions: &mut [Opened]) -> Result<(), String> {
 }
 
 /// Closes idle sessions concurrently with closeSession. Yields the CPU after each step.
-pub fn close_all(mut sessions: Vec<Opened>) -> Result<(), String> {
+pub(crate) fn close_all(mut sessions: Vec<Opened>) -> Result<(), String> {
     let mut close = Vec::new();
     wire::header_only(&mut close, 1, wire::op::CLOSE_SESSION);
     for session in &mut sessions {
@@ -166,12 +171,12 @@ fn read_frame(stream: &mut Stream) -> Result<Vec<u8>, String> {
 }
 
 /// A request whose reply has not been read yet.
-pub struct Sent {
+pub(crate) struct Sent {
     xid: i32,
 }
 
 /// A blocking session for setup and cleanup.
-pub struct Session {
+pub(crate) struct Session {
     stream: Stream,
     /// The xid of the latest request.
     xid: i32,
@@ -179,12 +184,12 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn open(servers: &[Endpoint], timeout_ms: u32) -> Result<Session, String> {
+    pub(crate) fn open(servers: &[Endpoint], timeout_ms: u32) -> Result<Session, String> {
         open_one(&servers[0], timeout_ms, ANSWER_TIMEOUT).map(Session::from_opened)
     }
 
     /// Wraps a connection whose handshake is done.
-    pub fn from_opened(opened: Opened) -> Session {
+    pub(crate) fn from_opened(opened: Opened) -> Session {
         Session { stream: opened.stream, xid: 0, inbuf: Vec::new() }
     }
 
@@ -195,7 +200,7 @@ impl Session {
 
     /// Sends `count` pipelined requests. `encode` gets each request's index and xid, and writes the request. `check`
     /// gets the index, error code and body of each reply, in order.
-    pub fn pipeline(
+    pub(crate) fn pipeline(
         &mut self,
         count: u64,
         mut encode: impl FnMut(u64, i32, &mut Vec<u8>),
@@ -252,7 +257,7 @@ impl Session {
     }
 
     /// Sends one request and returns its error code and the body of its reply.
-    pub fn call(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<(i32, Vec<u8>), String> {
+    pub(crate) fn call(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<(i32, Vec<u8>), String> {
         let mut answer = (0, Vec::new());
         self.pipeline(
             1,
@@ -266,7 +271,7 @@ impl Session {
     }
 
     /// Sends one request and does not wait; `finish` takes its answer.
-    pub fn send(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<Sent, String> {
+    pub(crate) fn send(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<Sent, String> {
         let xid = self.next_xid();
         let mut out = Vec::new();
         encode(xid, &mut out);
@@ -275,7 +280,7 @@ impl Session {
     }
 
     /// Reads the reply to a request from `send`.
-    pub fn finish(&mut self, sent: Sent) -> Result<(), String> {
+    pub(crate) fn finish(&mut self, sent: Sent) -> Result<(), String> {
         let answer = read_frame(&mut self.stream).map_err(|e| format!("no reply from the server: {e}"))?;
         match answer.len() {
             0..wire::HEADER_BYTES => Err(format!("the server sent a truncated reply of {} bytes", answer.len())),
@@ -288,7 +293,7 @@ impl Session {
     }
 
     /// The names of the children of `path`; none if it does not exist.
-    pub fn children(&mut self, path: &str) -> Result<Vec<String>, String> {
+    pub(crate) fn children(&mut self, path: &str) -> Result<Vec<String>, String> {
         let (err, body) = self.call(|xid, out| wire::read(out, xid, wire::op::GET_CHILDREN, path, false))?;
         match err {
             0 => parse_strings(&body).ok_or(format!("getChildren {path}: a malformed list")),
@@ -298,7 +303,7 @@ impl Session {
     }
 
     /// Deletes `root` and all znodes below it. Ignores znodes that are already gone.
-    pub fn delete_tree(&mut self, root: &str, mut progress: impl FnMut(u64)) -> Result<(), String> {
+    pub(crate) fn delete_tree(&mut self, root: &str, mut progress: impl FnMut(u64)) -> Result<(), String> {
         let mut removed = 0;
         self.delete_below(root, &mut |count| {
             removed += count;
@@ -337,7 +342,7 @@ impl Session {
     }
 
     /// Ends the session as a client does, so that the server need not wait for its timeout.
-    pub fn close(mut self) -> Result<(), String> {
+    pub(crate) fn close(mut self) -> Result<(), String> {
         let xid = self.next_xid();
         let mut out = Vec::new();
         wire::header_only(&mut out, xid, wire::op::CLOSE_SESSION);
@@ -347,7 +352,7 @@ impl Session {
 }
 
 /// The frame at `at` without its length, if it is complete.
-pub fn frame_at(bytes: &[u8], at: usize) -> Result<Option<&[u8]>, String> {
+pub(crate) fn frame_at(bytes: &[u8], at: usize) -> Result<Option<&[u8]>, String> {
     if bytes.len() < at + 4 {
         return Ok(None);
     }
@@ -369,7 +374,7 @@ fn parse_strings(body: &[u8]) -> Option<Vec<String>> {
 ///
 /// A starting server may accept a connection and never answer on it. Apache does so while it loads its data. Each
 /// attempt therefore uses a new connection and a short timeout, as real clients do.
-pub fn wait_until_served(server: &Endpoint, timeout: Duration) -> Result<Duration, String> {
+pub(crate) fn wait_until_served(server: &Endpoint, timeout: Duration) -> Result<Duration, String> {
     let start = Instant::now();
     loop {
         let attempt = open_one(server, 10_000, ATTEMPT_TIMEOUT).and_then(|opened| {

@@ -6,17 +6,17 @@ use std::fs;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// User and system time that processes have used so far, with all their threads, in seconds (proc(5), `stat`).
-pub fn cpu_seconds(pids: &[u32]) -> Result<f64, String> {
+pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64, String> {
     pids.iter().map(|pid| times_in(&format!("/proc/{pid}/stat"))).sum()
 }
 
 /// Like `cpu_seconds`, for one thread of this process.
-pub fn thread_cpu_seconds(thread: u32) -> Result<f64, String> {
+pub(crate) fn thread_cpu_seconds(thread: u32) -> Result<f64, String> {
     times_in(&format!("/proc/self/task/{thread}/stat"))
 }
 
 /// The calling thread's id.
-pub fn thread_id() -> u32 {
+pub(crate) fn thread_id() -> u32 {
     rustix::thread::gettid().as_raw_nonzero().get() as u32
 }
 
@@ -33,7 +33,7 @@ fn times_in(path: &str) -> Result<f64, String> {
 }
 
 /// Resident memory of processes in bytes (proc(5), `status`, VmRSS). Shared pages count for each process.
-pub fn resident_bytes(pids: &[u32]) -> Result<u64, String> {
+pub(crate) fn resident_bytes(pids: &[u32]) -> Result<u64, String> {
     pids.iter().map(|pid| resident_in(*pid)).sum()
 }
 
@@ -49,14 +49,14 @@ fn resident_in(pid: u32) -> Result<u64, String> {
 }
 
 /// Binds the calling thread to one processor.
-pub fn pin_to(cpu: usize) -> Result<(), String> {
+pub(crate) fn pin_to(cpu: usize) -> Result<(), String> {
     let mut set = rustix::thread::CpuSet::new();
     set.set(cpu);
     rustix::thread::sched_setaffinity(None, &set).map_err(|e| format!("cannot pin to CPU {cpu}: {e}"))
 }
 
 /// Raises the limit of open files as far as allowed and checks that `needed` fit.
-pub fn raise_file_limit(needed: u64) -> Result<(), String> {
+pub(crate) fn raise_file_limit(needed: u64) -> Result<(), String> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let hard = limit.maximum.unwrap_or(u64::MAX);
@@ -74,7 +74,7 @@ pub fn raise_file_limit(needed: u64) -> Result<(), String> {
 }
 
 /// Parses a list of processors: `1`, `1,3`, `0-3,6`.
-pub fn parse_cpu_list(text: &str) -> Result<Vec<usize>, String> {
+pub(crate) fn parse_cpu_list(text: &str) -> Result<Vec<usize>, String> {
     let mut cpus = Vec::new();
     for part in text.split(',') {
         let (low, high) = part.split_once('-').unwrap_or((part, part));

@@ -11,13 +11,13 @@ const LATENCY_MIN_NS: u64 = 100;
 const LATENCY_MAX_NS: u64 = 300_000_000_000;
 
 /// An empty latency histogram. All histograms have the same bounds, so that they can be merged.
-pub fn histogram() -> Histogram<u64> {
+pub(crate) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(LATENCY_MIN_NS, LATENCY_MAX_NS, 3).expect("bounds in order")
 }
 
 /// Which requests belong to the window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Counted {
+pub(crate) enum Counted {
     /// Requests answered in the window (closed loop).
     ByAnswer,
     /// Requests due in the window, however late their replies (open loop). This includes slow requests near its end.
@@ -26,7 +26,7 @@ pub enum Counted {
 
 /// The results of one load thread. They are merged after the benchmark run. The arrays are indexed by `Kind`: read,
 /// write.
-pub struct Tally {
+pub(crate) struct Tally {
     /// The start and end of the window, in nanoseconds since the start of the benchmark run.
     window_start_ns: u64,
     window_end_ns: u64,
@@ -48,7 +48,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn new(window_start_ns: u64, window_end_ns: u64, by: Counted) -> Self {
+    pub(crate) fn new(window_start_ns: u64, window_end_ns: u64, by: Counted) -> Self {
         Tally {
             window_start_ns,
             window_end_ns,
@@ -65,7 +65,7 @@ impl Tally {
 
     /// A request of `kind` whose latency counts from `start` was answered at `now`.
     #[inline]
-    pub fn answered(&mut self, kind: Kind, start: u64, now: u64) {
+    pub(crate) fn answered(&mut self, kind: Kind, start: u64, now: u64) {
         self.total += 1;
         let unrecorded = &mut self.unrecorded[kind as usize];
         if unrecorded.0 == start {
@@ -79,7 +79,7 @@ impl Tally {
     /// Records the replies that are still in `unrecorded`. Call it after each batch of `answered` calls, with the same
     /// `now`.
     #[inline]
-    pub fn flush(&mut self, now: u64) {
+    pub(crate) fn flush(&mut self, now: u64) {
         for kind in [Kind::Read, Kind::Write] {
             let unrecorded = std::mem::take(&mut self.unrecorded[kind as usize]);
             self.record(kind, unrecorded, now);
@@ -97,25 +97,25 @@ impl Tally {
     }
 
     /// Records a request that was due at `start` and never sent. Its latency is counted up to the end of the window.
-    pub fn never_sent(&mut self, kind: Kind, start: u64) {
+    pub(crate) fn never_sent(&mut self, kind: Kind, start: u64) {
         self.unsent += 1;
         self.latency[kind as usize].saturating_record(self.window_end_ns.saturating_sub(start));
     }
 
     /// Records that the generator has delayed a request that was due at `due`.
     #[inline]
-    pub fn delayed(&mut self, due: u64, delay_ns: u64) {
+    pub(crate) fn delayed(&mut self, due: u64, delay_ns: u64) {
         if due >= self.window_start_ns {
             self.send_delay_ns += delay_ns;
         }
     }
 
     #[cold]
-    pub fn error(&mut self, code: i32) {
+    pub(crate) fn error(&mut self, code: i32) {
         *self.errors.entry(code).or_default() += 1;
     }
 
-    pub fn merge(&mut self, other: &Tally) {
+    pub(crate) fn merge(&mut self, other: &Tally) {
         for kind in 0..2 {
             self.latency[kind].add(&other.latency[kind]).expect("the same bounds");
             self.count[kind] += other.count[kind];
@@ -128,7 +128,7 @@ impl Tally {
         }
     }
 
-    pub fn error_count(&self) -> u64 {
+    pub(crate) fn error_count(&self) -> u64 {
         self.errors.values().sum()
     }
 }

@@ -13,7 +13,7 @@ use super::{Run, plan, report, wire};
 
 /// Time from sending a setData until the last of `--connections` watchers has its event; the median of
 /// `--rounds` rounds. Each round's watches are set anew and acknowledged before the clock starts.
-pub fn watchers(args: &Run) -> Result<(), String> {
+pub(crate) fn watchers(args: &Run) -> Result<(), String> {
     let servers = endpoint::resolve(args)?;
     let root = args.root();
     let mut writer = Session::open(&servers, 30_000)?;
@@ -162,7 +162,7 @@ fn await_one_frame_each(
 }
 
 /// Measures the server's memory for `--count` data watches. Every session watches the same znodes.
-pub fn watches(args: &Run) -> Result<(), String> {
+pub(crate) fn watches(args: &Run) -> Result<(), String> {
     let pids = require_server_pids(args)?;
     let servers = endpoint::resolve(args)?;
     let root = args.root();

@@ -8,7 +8,7 @@ use ringkeeper_config::{ConfigError, ConfigErrorKind, Place, Request, Setting};
 /// A coordination service that replaces Apache ZooKeeper without its clients noticing.
 #[derive(Debug, Parser)]
 #[command(name = "ringkeeper", version, arg_required_else_help = true, disable_help_subcommand = true)]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(subcommand)]
     pub command: Command,
 
@@ -17,7 +17,7 @@ pub struct Cli {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct LogArgs {
+pub(crate) struct LogArgs {
     /// Minimum log level: error, warn, info, debug, trace, or a RUST_LOG filter (overrides RUST_LOG).
     #[arg(long, global = true, value_name = "LEVEL")]
     pub log_level: Option<String>,
@@ -28,13 +28,13 @@ pub struct LogArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     Text,
     Json,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Run a server; by default standalone on 127.0.0.1:2181, with data in ./ringkeeper-data.
     Serve(ServeArgs),
     /// Validate a zoo.cfg, and print the effective settings and warnings.
@@ -103,7 +103,7 @@ pub enum Command {
 }
 
 #[derive(Clone, Debug, Default, Args)]
-pub struct ServeArgs {
+pub(crate) struct ServeArgs {
     /// A zoo.cfg, or the arguments of Apache's standalone server: PORT DATA_DIR [TICK_TIME] [MAX_CLIENT_CNXNS].
     #[arg(num_args = 0..=4, value_name = "ZOO_CFG | PORT DATA_DIR")]
     pub positional: Vec<String>,
@@ -130,7 +130,7 @@ pub struct ServeArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct CheckArgs {
+pub(crate) struct CheckArgs {
     #[command(flatten)]
     pub serve: ServeArgs,
 
@@ -152,7 +152,7 @@ pub struct CheckArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct CertArgs {
+pub(crate) struct CertArgs {
     /// Output directory. An existing CA in it signs the new certificates; no file is overwritten.
     pub folder: PathBuf,
 
@@ -170,7 +170,7 @@ pub struct CertArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// Apache's data directory: the one that holds version-2.
     pub apache_dir: PathBuf,
 
@@ -196,7 +196,7 @@ pub struct ImportArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct ExportArgs {
+pub(crate) struct ExportArgs {
     /// The data directory to convert; its server must be stopped.
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
@@ -216,7 +216,7 @@ pub struct ExportArgs {
 impl ServeArgs {
     /// The configuration to load. Fails unless the arguments are a zoo.cfg or Apache's `PORT DATA_DIR ...` form
     /// (CF-06).
-    pub fn request(&self) -> Result<Request, ConfigError> {
+    pub(crate) fn request(&self) -> Result<Request, ConfigError> {
         let mut request = match self.positional.as_slice() {
             [] => Request::without_file(),
             [zoo_cfg] => Request::file(zoo_cfg),

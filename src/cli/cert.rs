@@ -23,7 +23,7 @@ const PRIVATE_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
 
 /// Creates the missing files, and returns the settings for servers and clients.
-pub fn make(args: &CertArgs) -> Result<String, String> {
+pub(crate) fn make(args: &CertArgs) -> Result<String, String> {
     let now = super::seconds_now();
     let folder = std::path::absolute(&args.folder).unwrap_or_else(|_| args.folder.clone());
     let servers: Vec<Vec<String>> =

@@ -24,7 +24,7 @@ use super::args::CheckArgs;
 use super::kerberos;
 
 /// The CPUs that this process may use.
-pub fn topology() -> Outcome<Topology> {
+pub(crate) fn topology() -> Outcome<Topology> {
     let unknown = |error| {
         CommandError::new("RK1301", format!("cannot read the CPU affinity of this process: {error}"))
             .hint("allow sched_getaffinity")
@@ -34,7 +34,7 @@ pub fn topology() -> Outcome<Topology> {
 
 /// The results of checking a configuration against this machine: CPUs, key stores, addresses and directories.
 #[derive(Default)]
-pub struct Findings {
+pub(crate) struct Findings {
     /// Lines that are only informative.
     pub facts: Vec<String>,
     pub warnings: Vec<String>,
@@ -46,7 +46,7 @@ pub struct Findings {
 
 impl Findings {
     /// Checks everything but the directories.
-    pub fn of(config: &Config, topology: &Topology) -> Findings {
+    pub(crate) fn of(config: &Config, topology: &Topology) -> Findings {
         let mut findings = Findings::default();
         // If the threads do not fit this process's CPU affinity, try again with the host's isolated CPUs added. The
         // server may be started with those.
@@ -201,7 +201,7 @@ impl Findings {
 
 const CANNOT_WRITE: &str = "this user cannot write to";
 
-pub fn without_admin_port(config: &Config) -> Option<String> {
+pub(crate) fn without_admin_port(config: &Config) -> Option<String> {
     let cost = "`undo`, `history`, `backup` and the console cannot reach this server";
     config.http.admin.is_none().then(|| format!("{cost}. {}", ringkeeper_tools::OPEN_ADMIN_PORT))
 }
@@ -223,7 +223,7 @@ fn rejected_by_members(tls_context: &Context, config: &Config) -> Option<String>
 
 /// Prints the report, and returns the exit code. `errors` are invalid settings, and end the report early.
 /// `config.refusals` also keep a server from starting, but leave the configuration usable for the other checks.
-pub fn run(args: &CheckArgs, request: &Request, topology: &Topology) -> u8 {
+pub(crate) fn run(args: &CheckArgs, request: &Request, topology: &Topology) -> u8 {
     let machine = FilesRead::default();
     let (mut config, mut errors) = assemble_all(request, &machine);
     let kerberos_result =
@@ -355,7 +355,7 @@ fn settings(config: &Config, args: &CheckArgs) -> String {
 }
 
 /// One line for each executor, and one for the other threads.
-pub fn thread_plan_lines(thread_plan: &ThreadPlan) -> Vec<String> {
+pub(crate) fn thread_plan_lines(thread_plan: &ThreadPlan) -> Vec<String> {
     let describe = |(index, core): (usize, &ringkeeper_config::Core)| {
         let work = match (core.replica, core.shard) {
             (true, Some(shard)) => format!("replication and shard {shard}"),

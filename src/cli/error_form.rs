@@ -6,7 +6,7 @@ use ringkeeper_tools::error::Form;
 use super::Cli;
 
 /// `words` is the command line without the program's name. It may be invalid.
-pub fn of(words: &[String]) -> Form {
+pub(crate) fn of(words: &[String]) -> Form {
     if !words.iter().any(|word| word.ends_with("json")) {
         return Form::Text;
     }

@@ -14,12 +14,12 @@ const GROUPS: [(&str, &[&str]); 8] = [
 ];
 
 /// Each heading, with the names and summaries of its commands.
-pub fn of(root: &Command) -> impl Iterator<Item = (&'static str, Vec<(&'static str, String)>)> {
+pub(super) fn of(root: &Command) -> impl Iterator<Item = (&'static str, Vec<(&'static str, String)>)> {
     let entry = move |name: &&'static str| Some((*name, root.find_subcommand(name)?.get_about()?.to_string()));
     GROUPS.into_iter().map(move |(title, names)| (title, names.iter().filter_map(entry).collect()))
 }
 
-pub fn with_grouped_help(root: Command) -> Command {
+pub(super) fn with_grouped_help(root: Command) -> Command {
     let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
     let width = root.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or(0);
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Args)]
-pub struct HealthArgs {
+pub(crate) struct HealthArgs {
     /// The server's zoo.cfg [default: this container's configuration, or the defaults of `serve`].
     pub zoo_cfg: Option<PathBuf>,
 
@@ -29,7 +29,7 @@ pub struct HealthArgs {
 }
 
 /// Prints the server's state. The error says why the server is not serving.
-pub fn run(args: &HealthArgs) -> Outcome {
+pub(crate) fn run(args: &HealthArgs) -> Outcome {
     let state = wait(args)?;
     outln!("{}", if args.json { json!({ "ok": true, "state": state }).to_string() } else { state });
     Ok(())
@@ -84,7 +84,7 @@ fn no_quorum_reason(config: &Config) -> Option<String> {
 
 /// A TLS client that uses the server's own stores to reach a local port. It skips host name verification, because the
 /// certificate need not include the loopback address.
-pub fn client_with_server_stores(settings: &Settings) -> Result<Option<ringkeeper_auth::tls::Client>, String> {
+pub(crate) fn client_with_server_stores(settings: &Settings) -> Result<Option<ringkeeper_auth::tls::Client>, String> {
     // Only the TLS settings between members can open outgoing connections, so present these settings as that kind.
     // Errors would then name `ssl.quorum.*` keys. Replace that prefix with the one that the operator has used.
     let as_client = Settings { others: PeerKind::Members, dialled_are_named: false, ..settings.clone() };
@@ -108,6 +108,6 @@ fn config_of(args: &HealthArgs) -> Result<Config, ConfigError> {
 }
 
 /// The address at which a program on the same host reaches a listener.
-pub fn local_address(listener: SocketAddr) -> SocketAddr {
+pub(crate) fn local_address(listener: SocketAddr) -> SocketAddr {
     if listener.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, listener.port()).into() } else { listener }
 }

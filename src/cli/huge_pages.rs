@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-pub const THP_MODE_FILE: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
+pub(crate) const THP_MODE_FILE: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 
 /// Without the padding, a heap grows in steps that are too small for a huge page.
 const TUNABLES: &str = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=67108864";
@@ -16,13 +16,13 @@ const TUNABLES: &str = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=67108864";
 const REEXEC_PID_VARIABLE: &str = "_RINGKEEPER_HUGE_PAGES";
 
 /// Whether the kernel allows transparent huge pages. `thp_mode` is the content of [`THP_MODE_FILE`].
-pub fn kernel_allows_thp(thp_mode: &str) -> bool {
+pub(crate) fn kernel_allows_thp(thp_mode: &str) -> bool {
     thp_mode.contains("[madvise]") || thp_mode.contains("[always]")
 }
 
 /// Re-executes this program with the tunables. The new program calls this function again, and that call returns `Ok`.
 /// An error gives the reason why huge pages cannot be used.
-pub fn turn_on(zoo_cfg: Option<&Path>) -> Result<(), String> {
+pub(crate) fn turn_on(zoo_cfg: Option<&Path>) -> Result<(), String> {
     if zoo_cfg.is_some_and(|file| !file.is_file()) {
         return Err("zoo.cfg must be a regular file, because it is read twice".into());
     }

@@ -14,12 +14,12 @@ use ringkeeper_sys::outln;
 const KDC_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// If the server uses Kerberos, does as [`copy_config`].
-pub fn apply(config: &Config) -> Result<(), String> {
+pub(crate) fn apply(config: &Config) -> Result<(), String> {
     if config.keytabs().is_empty() { Ok(()) } else { copy_config(config) }
 }
 
 /// Passes the configured krb5.conf, realm and KDCs to the system's Kerberos library. Call it before any thread starts.
-pub fn copy_config(config: &Config) -> Result<(), String> {
+pub(crate) fn copy_config(config: &Config) -> Result<(), String> {
     if let Some(file) = &config.auth.kerberos_config {
         gssapi::use_kerberos_config(file);
     }
@@ -28,13 +28,13 @@ pub fn copy_config(config: &Config) -> Result<(), String> {
 }
 
 /// The reasons why the server's keytabs could accept no ticket. They do not keep the server from starting.
-pub fn unusable_keys(config: &Config) -> BTreeSet<String> {
+pub(crate) fn unusable_keys(config: &Config) -> BTreeSet<String> {
     config.accepting_keytabs().into_iter().filter_map(|it| gssapi::check_keys_are_permitted(it).err()).collect()
 }
 
 /// Warns if the settings ask for short names, but the server's own principal gets none. Clients are normally in the
 /// server's realm, so they would get none either.
-pub fn missing_short_name(config: &Config, default_realm: &str) -> Option<String> {
+pub(crate) fn missing_short_name(config: &Config, default_realm: &str) -> Option<String> {
     let Principals { drop_host, drop_realm, .. } = config.auth.principals;
     let principal = config.auth.login.as_ref()?.mechanism.keytab()?.principal.as_ref().filter(|it| it.contains('@'))?;
     let shortest = Principals { default_realm: default_realm.to_owned(), drop_host: true, drop_realm: true };
@@ -50,7 +50,7 @@ pub fn missing_short_name(config: &Config, default_realm: &str) -> Option<String
 
 /// Logs in at the KDC, and fetches a ticket for another member. Returns that member's principal, or `None` if no ticket
 /// is needed. One ticket is enough, because the principal of a retired member may have been deleted.
-pub fn fetch_ticket(config: &Config) -> Result<Option<String>, String> {
+pub(crate) fn fetch_ticket(config: &Config) -> Result<Option<String>, String> {
     let (Some(keytab), Some(guard), Some(ensemble)) = (config.calling_keytab(), &config.quorum.guard, &config.ensemble)
     else {
         return Ok(None);
@@ -78,7 +78,7 @@ pub fn fetch_ticket(config: &Config) -> Result<Option<String>, String> {
 }
 
 /// `check-config --principal`. A principal without a realm is in the default realm, as for `kinit`.
-pub fn print_names(config: &Config, requested: &[String]) -> Result<(), String> {
+pub(crate) fn print_names(config: &Config, requested: &[String]) -> Result<(), String> {
     let rules =
         config.server.name_rules.as_ref().map_err(|why| format!("security.auth_to_local cannot be honoured: {why}"))?;
     let principals = Principals { default_realm: gssapi::default_realm()?, ..config.auth.principals.clone() };

@@ -21,7 +21,7 @@ use super::args::{LogArgs, LogFormat};
 static FILTER_HANDLE: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
 /// Starts logging. Fails if the filter is invalid.
-pub fn start(args: &LogArgs) -> Outcome {
+pub(crate) fn start(args: &LogArgs) -> Outcome {
     let option = args.log_level.clone().map(|text| ("--log-level", text));
     let given = option.or_else(|| Some(("RUST_LOG", std::env::var("RUST_LOG").ok()?)));
     let uses_zoo_cfg_level = given.is_none();
@@ -83,14 +83,14 @@ impl VisitFmt for OmitZeroLeftOut<DefaultVisitor<'_>> {
 }
 
 /// Applies `ringkeeper.logLevel`. Called at startup and on SIGHUP.
-pub fn follow(config: &Config) {
+pub(crate) fn follow(config: &Config) {
     if let Some(filter) = FILTER_HANDLE.get() {
         filter.reload(Targets::new().with_default(config.log_level)).expect("the log lives as long as the process");
     }
 }
 
 /// Logs the notices and warnings from loading the configuration.
-pub fn notices(notices: &[ConfigNotice]) {
+pub(crate) fn notices(notices: &[ConfigNotice]) {
     for notice in notices {
         match notice.level {
             NoticeLevel::Info => tracing::info!("{notice}"),

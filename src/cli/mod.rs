@@ -2,31 +2,31 @@
 //!
 //! A flag of the server, such as `--client-port`, is treated as a zoo.cfg setting with the highest precedence.
 
-pub mod access;
-pub mod adopt;
-pub mod args;
-pub mod cert;
-pub mod check;
-pub mod container;
-pub mod error_form;
+pub(crate) mod access;
+pub(crate) mod adopt;
+pub(crate) mod args;
+pub(crate) mod cert;
+pub(crate) mod check;
+pub(crate) mod container;
+pub(crate) mod error_form;
 mod groups;
-pub mod health;
-pub mod huge_pages;
-pub mod kerberos;
-pub mod log;
-pub mod manual;
-pub mod profile;
-pub mod suggest;
-pub mod super_user;
+pub(crate) mod health;
+pub(crate) mod huge_pages;
+pub(crate) mod kerberos;
+pub(crate) mod log;
+pub(crate) mod manual;
+pub(crate) mod profile;
+pub(crate) mod suggest;
+pub(crate) mod super_user;
 #[cfg(test)]
 mod tests;
-pub mod tune;
+pub(crate) mod tune;
 
-pub use args::{Cli, Command};
+pub(crate) use args::{Cli, Command};
 use ringkeeper_tools::error::CommandError;
 
 /// Adds to a refused export the flag with which the operator confirms that Apache keeps TTL znodes.
-pub fn with_ttl_hint(error: CommandError) -> CommandError {
+pub(crate) fn with_ttl_hint(error: CommandError) -> CommandError {
     match error.code() {
         Some("RK2320") => error.hint("then repeat this command with --extended-types-enabled"),
         _ => error,
@@ -43,7 +43,7 @@ fn seconds_now() -> i64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64)
 }
 
-pub fn completions(shell: clap_complete::Shell) -> std::process::ExitCode {
+pub(crate) fn completions(shell: clap_complete::Shell) -> std::process::ExitCode {
     // Generate into a buffer, because the generator panics if a write fails, for example on a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut profile::command(), "ringkeeper", &mut script);

@@ -21,7 +21,7 @@ const SYNONYMS: [(&str, &[&str]); 11] = [
 ];
 
 /// `words`: the command line without the program's name.
-pub fn with_tips(mut error: Error, words: &[String]) -> Error {
+pub(crate) fn with_tips(mut error: Error, words: &[String]) -> Error {
     let root = Cli::command();
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let (unknown, argument) = (context(ContextKind::InvalidSubcommand), context(ContextKind::InvalidArg));
@@ -61,7 +61,7 @@ fn for_unknown_command(root: &Command, word: &str) -> Vec<String> {
 }
 
 /// The second-level commands, such as `backup restore`, with a name or alias that matches.
-pub fn nested(root: &Command, matches: impl Fn(&str) -> bool) -> Vec<String> {
+pub(crate) fn nested(root: &Command, matches: impl Fn(&str) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for parent in root.get_subcommands() {
         let names = parent.get_subcommands().flat_map(Command::get_name_and_visible_aliases);
@@ -71,7 +71,7 @@ pub fn nested(root: &Command, matches: impl Fn(&str) -> bool) -> Vec<String> {
 }
 
 /// One wrong, missing or swapped letter; two in a long name.
-pub fn is_typo(word: &str, name: &str) -> bool {
+pub(crate) fn is_typo(word: &str, name: &str) -> bool {
     let max_distance = if name.len() > 8 { 2 } else { 1 };
     word.len().abs_diff(name.len()) <= max_distance && strsim::osa_distance(word, &name.to_lowercase()) <= max_distance
 }

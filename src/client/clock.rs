@@ -5,18 +5,18 @@ use std::time::Duration;
 
 /// Like `std::time::Instant`, but it also counts while the host is suspended, when a session can expire too.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Instant(Duration);
+pub(crate) struct Instant(Duration);
 
 impl Instant {
-    pub fn now() -> Instant {
+    pub(crate) fn now() -> Instant {
         Instant(Duration::from_micros(ringkeeper_sys::clock::mono().0))
     }
 
-    pub fn elapsed(self) -> Duration {
+    pub(crate) fn elapsed(self) -> Duration {
         Instant::now().0.saturating_sub(self.0)
     }
 
-    pub fn checked_duration_since(self, earlier: Instant) -> Option<Duration> {
+    pub(crate) fn checked_duration_since(self, earlier: Instant) -> Option<Duration> {
         self.0.checked_sub(earlier.0)
     }
 }

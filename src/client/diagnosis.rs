@@ -16,7 +16,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The protocol that a port speaks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     Tls,
     Http,
     Unknown,
@@ -24,7 +24,7 @@ pub enum Protocol {
 
 impl Protocol {
     /// Sends an empty ClientHello. TLS answers with an alert, and HTTP with a status.
-    pub fn at(options: &Options, server: &PeerAddress) -> Protocol {
+    pub(crate) fn at(options: &Options, server: &PeerAddress) -> Protocol {
         let mut start = [0; 2];
         let plain = Options { tls: None, ..options.clone() };
         let Ok(mut stream) = dial::open(&plain, server, Default::default(), PROBE_TIMEOUT) else {
@@ -42,7 +42,7 @@ impl Protocol {
 
 /// Improves the error of a failed attempt to connect. That error has a clause for each server, which may say only "it
 /// closes the connection". This function probes each such server, and replaces its clause with the cause.
-pub fn with_causes(error: Error, options: &Options) -> Error {
+pub(crate) fn with_causes(error: Error, options: &Options) -> Error {
     let Error::Unreachable(why) = error else { return error };
     let symptom = |server: &PeerAddress| {
         let symptoms = [format!("{server} {NO_SESSION}: {CONNECTION_CLOSED}"), format!("{server} {NO_CLIENT_PORT}")];

@@ -20,7 +20,7 @@ use super::{Error, Options, Stream};
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// The state that the thread shares with the callers.
-pub struct Shared {
+pub(crate) struct Shared {
     pub options: Options,
     session: Mutex<Session>,
     pub events: EventQueue,
@@ -28,17 +28,17 @@ pub struct Shared {
 }
 
 impl Shared {
-    pub fn session(&self) -> MutexGuard<'_, Session> {
+    pub(crate) fn session(&self) -> MutexGuard<'_, Session> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         // If this fails, the thread still wakes for its next ping.
         let _ = self.waker.wake();
     }
 
     /// Changes the session, and queues the resulting events. The session's lock keeps them in order.
-    pub fn update<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
         let mut session = self.session();
         let result = change(&mut session);
         for event in session.events.drain(..) {
@@ -48,7 +48,7 @@ impl Shared {
     }
 }
 
-pub struct Driver {
+pub(crate) struct Driver {
     shared: Arc<Shared>,
     poll: Poll,
     /// In the order in which they are tried.
@@ -65,7 +65,7 @@ pub struct Driver {
 
 impl Driver {
     /// With a `seed`, the servers and the addresses of each name are tried in random order.
-    pub fn new(options: &Options, seed: Option<u64>, listener: Listener) -> Result<Driver, Error> {
+    pub(crate) fn new(options: &Options, seed: Option<u64>, listener: Listener) -> Result<Driver, Error> {
         let (mut servers, mut random) = (options.servers.clone(), seed.map(SplitMix64));
         random.iter_mut().for_each(|it| it.shuffle(&mut servers));
         // The addresses get a different seed. Otherwise their order would be correlated with the order of the names.
@@ -87,7 +87,7 @@ impl Driver {
     }
 
     /// Makes the first connection, on the caller's thread.
-    pub fn connect(&mut self) -> Result<Connection, Error> {
+    pub(crate) fn connect(&mut self) -> Result<Connection, Error> {
         let deadline = Instant::now() + self.shared.options.connect_timeout;
         loop {
             match self.try_each_server() {
@@ -99,7 +99,7 @@ impl Driver {
 
     /// Starts the session's thread and the listener's thread. `first` is the connection that `connect` has made, if
     /// any.
-    pub fn spawn(self, first: Option<Connection>) -> Result<Arc<Shared>, Error> {
+    pub(crate) fn spawn(self, first: Option<Connection>) -> Result<Arc<Shared>, Error> {
         let shared = self.shared.clone();
         let for_listener = shared.clone();
         thread::Builder::new()
@@ -227,7 +227,7 @@ fn cannot_start(error: io::Error) -> Error {
 }
 
 /// An established connection, with its input and output buffers.
-pub struct Connection {
+pub(crate) struct Connection {
     stream: Stream,
     /// When the handshake began. It counts as the first ping.
     handshake_sent_at: Instant,

@@ -12,16 +12,16 @@ use super::Event;
 /// waiting for that thread. To avoid a deadlock, the wait ends once the oldest unfinished task is this old.
 const LAG_MAX: Duration = Duration::from_millis(500);
 
-pub type Listener = Box<dyn FnMut(Event) + Send>;
+pub(crate) type Listener = Box<dyn FnMut(Event) + Send>;
 
-pub enum Task {
+pub(crate) enum Task {
     Deliver(Event),
     /// This listener gets the events that follow.
     Replace(Listener),
 }
 
 #[derive(Default)]
-pub struct EventQueue {
+pub(crate) struct EventQueue {
     state: Mutex<QueueState>,
     changed: Condvar,
 }
@@ -41,20 +41,20 @@ impl EventQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn push(&self, task: Task) {
+    pub(crate) fn push(&self, task: Task) {
         self.state().tasks.push_back((Instant::now(), task));
         self.changed.notify_all();
     }
 
     /// The thread ends when the queued tasks are done.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.state().is_closed = true;
         self.changed.notify_all();
     }
 
     /// Waits until the tasks that are queued now are done, but no longer than `timeout`. The listener does not wait for
     /// itself.
-    pub fn wait_for_listener(&self, timeout: Duration) {
+    pub(crate) fn wait_for_listener(&self, timeout: Duration) {
         let began = Instant::now();
         let mut state = self.state();
         while let Some(oldest) = state.running_task_queued_at.or(state.tasks.front().map(|(queued, _)| *queued)) {
@@ -68,7 +68,7 @@ impl EventQueue {
     }
 
     /// The body of the thread.
-    pub fn run(&self) {
+    pub(crate) fn run(&self) {
         self.state().thread = Some(thread::current().id());
         let mut listener: Listener = Box::new(drop);
         while let Some(task) = self.next_task() {

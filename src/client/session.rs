@@ -15,7 +15,7 @@ use super::clock::Instant;
 use super::watches::{Watch, Watches};
 use super::{Error, Options};
 
-pub const XID_AUTH: i32 = -4;
+pub(crate) const XID_AUTH: i32 = -4;
 const XID_SET_WATCHES: i32 = -8;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -78,7 +78,7 @@ impl ConnectResponse {
     }
 }
 
-pub struct Request {
+pub(crate) struct Request {
     pub op: OpCode,
     /// The opcode that is sent. It differs from `op` only for a protocol extension. `op` is then the most similar
     /// standard operation.
@@ -101,7 +101,7 @@ impl Request {
 }
 
 #[derive(Default)]
-pub struct Session {
+pub(crate) struct Session {
     pub status: Status,
     pub watches: Watches,
     /// The events that the listener has not received yet.
@@ -125,19 +125,19 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn submit(&mut self, request: Request) {
+    pub(crate) fn submit(&mut self, request: Request) {
         match &self.status.state {
             State::Ended(error) => request.finish(Err(error.clone())),
             _ => self.unsent.push_back(request),
         }
     }
 
-    pub fn is_ended(&self) -> bool {
+    pub(crate) fn is_ended(&self) -> bool {
         matches!(self.status.state, State::Ended(_))
     }
 
     /// The first frame of a connection.
-    pub fn handshake(&self, options: &Options) -> Vec<u8> {
+    pub(crate) fn handshake(&self, options: &Options) -> Vec<u8> {
         let (session, password) = self.credentials.clone().unwrap_or((SessionId::NONE, vec![0; 16]));
         let mut frame = Vec::new();
         framed(&mut frame, |w| {
@@ -153,7 +153,7 @@ impl Session {
     }
 
     /// Adopts the session from a handshake response. A server reports an expired session with a timeout of zero.
-    pub fn on_connect_response(&mut self, server: &PeerAddress, response: ConnectResponse) -> Result<(), Error> {
+    pub(crate) fn on_connect_response(&mut self, server: &PeerAddress, response: ConnectResponse) -> Result<(), Error> {
         // ClickHouse Keeper does not resume sessions. It grants a new one, so the old one counts as expired.
         let is_different_session = self.credentials.as_ref().is_some_and(|(session, _)| *session != response.session);
         if response.timeout_ms <= 0 || is_different_session {
@@ -171,12 +171,12 @@ impl Session {
 
     /// Forgets a new session whose first login has failed, so that the next attempt asks for another session. An
     /// attempt to resume this one might report an expiry, which would hide the login error.
-    pub fn forget_session(&mut self) {
+    pub(crate) fn forget_session(&mut self) {
         (self.credentials, self.status.server) = (None, None);
     }
 
     /// Restores identities and watches on a new connection, before any request. `sent_at` is when the handshake began.
-    pub fn on_connected(&mut self, sent_at: Instant, now: Instant, out: &mut Vec<u8>) {
+    pub(crate) fn on_connected(&mut self, sent_at: Instant, now: Instant, out: &mut Vec<u8>) {
         let accepted_auths = self.accepted_auths.iter().map(|record| (XID_AUTH, OpCode::Auth, record.clone()));
         let watches =
             self.watches.requests(self.last_zxid).into_iter().map(|(op, record)| (XID_SET_WATCHES, op, record));
@@ -188,13 +188,13 @@ impl Session {
         self.refresh_state(now);
     }
 
-    pub fn has_connection(&self) -> bool {
+    pub(crate) fn has_connection(&self) -> bool {
         self.known_alive_at.is_some()
     }
 
     /// Updates the state from the clock. The session counts as connected for two thirds of its timeout after
     /// `known_alive_at`. Returns how much of that time is left, or `None` if it is over or there is no connection.
-    pub fn refresh_state(&mut self, now: Instant) -> Option<Duration> {
+    pub(crate) fn refresh_state(&mut self, now: Instant) -> Option<Duration> {
         let time_left = (self.known_alive_at? + self.status.timeout * 2 / 3).checked_duration_since(now);
         self.set_state(match time_left {
             None => State::Connecting,
@@ -204,13 +204,13 @@ impl Session {
         time_left
     }
 
-    pub fn ping(&mut self, now: Instant, out: &mut Vec<u8>) {
+    pub(crate) fn ping(&mut self, now: Instant, out: &mut Vec<u8>) {
         request_frame(out, Xid::PING.0, OpCode::Ping.code(), &[]);
         self.ping_send_times.push_back(now);
     }
 
     /// Encodes the queued requests into `out`.
-    pub fn send(&mut self, out: &mut Vec<u8>) {
+    pub(crate) fn send(&mut self, out: &mut Vec<u8>) {
         while let Some(request) = self.unsent.pop_front() {
             self.xid = self.xid.checked_add(1).unwrap_or(1);
             let xid = if request.op == OpCode::Auth { XID_AUTH } else { self.xid };
@@ -219,7 +219,7 @@ impl Session {
         }
     }
 
-    pub fn on_frame(&mut self, payload: &[u8], options: &Options) -> Result<(), Malformed> {
+    pub(crate) fn on_frame(&mut self, payload: &[u8], options: &Options) -> Result<(), Malformed> {
         let mut r = Reader::new(payload);
         let (xid, zxid, code) = (r.i32()?, r.zxid()?, r.i32()?);
         match Xid(xid) {
@@ -270,7 +270,7 @@ impl Session {
     }
 
     /// Handles a lost connection. A write in flight fails, because it may have been applied. A read is retried once.
-    pub fn on_connection_lost(&mut self, now: Instant) {
+    pub(crate) fn on_connection_lost(&mut self, now: Instant) {
         self.known_alive_at = None;
         self.ping_send_times.clear();
         self.set_state(State::Connecting);
@@ -285,13 +285,13 @@ impl Session {
     }
 
     /// Called while no server is available: fails the requests that have waited for `timeout`.
-    pub fn fail_overdue(&mut self, now: Instant, timeout: Duration, why: &Error) {
+    pub(crate) fn fail_overdue(&mut self, now: Instant, timeout: Duration, why: &Error) {
         while let Some(request) = self.unsent.pop_front_if(|request| request.queued_at + timeout <= now) {
             request.finish(Err(why.clone()));
         }
     }
 
-    pub fn end(&mut self, why: Error) {
+    pub(crate) fn end(&mut self, why: Error) {
         self.set_state(State::Ended(why.clone()));
         let sent = self.in_flight.drain(..).filter_map(|(_, request)| request);
         sent.chain(self.unsent.drain(..)).for_each(|request| request.finish(Err(why.clone())));
@@ -305,7 +305,7 @@ impl Session {
     }
 }
 
-pub fn request_frame(out: &mut Vec<u8>, xid: i32, code: i32, record: &[u8]) {
+pub(crate) fn request_frame(out: &mut Vec<u8>, xid: i32, code: i32, record: &[u8]) {
     framed(out, |w| {
         w.i32(xid);
         w.i32(code);
@@ -313,7 +313,7 @@ pub fn request_frame(out: &mut Vec<u8>, xid: i32, code: i32, record: &[u8]) {
     });
 }
 
-pub fn auth_record(scheme: &str, auth: &[u8]) -> Vec<u8> {
+pub(crate) fn auth_record(scheme: &str, auth: &[u8]) -> Vec<u8> {
     let mut record = Vec::new();
     let mut w = Writer(&mut record);
     // The packet's type field, which is unused.

@@ -34,15 +34,15 @@ pub enum WatchType {
 
 /// The watches that are set. Their paths include the chroot.
 #[derive(Default)]
-pub struct Watches(BTreeSet<(String, Watch)>);
+pub(crate) struct Watches(BTreeSet<(String, Watch)>);
 
 impl Watches {
-    pub fn add(&mut self, path: String, watch: Watch) {
+    pub(crate) fn add(&mut self, path: String, watch: Watch) {
         self.0.insert((path, watch));
     }
 
     /// Returns the watches that were removed.
-    pub fn remove(&mut self, path: &str, which: WatchType) -> Vec<Watch> {
+    pub(crate) fn remove(&mut self, path: &str, which: WatchType) -> Vec<Watch> {
         let kinds: &[Watch] = match which {
             WatchType::Children => &[Watch::Child],
             WatchType::Data => &[Watch::Data, Watch::Exist],
@@ -54,7 +54,7 @@ impl Watches {
     }
 
     /// Removes the one-time watches that this event has triggered.
-    pub fn fired(&mut self, path: &str, kind: EventKind) {
+    pub(crate) fn fired(&mut self, path: &str, kind: EventKind) {
         if kind != EventKind::NodeChildrenChanged {
             self.remove(path, WatchType::Data);
         }
@@ -64,7 +64,7 @@ impl Watches {
     }
 
     /// The requests that set all watches again. The server fires those whose znodes have changed after `last_zxid`.
-    pub fn requests(&self, last_zxid: Zxid) -> Vec<(OpCode, Vec<u8>)> {
+    pub(crate) fn requests(&self, last_zxid: Zxid) -> Vec<(OpCode, Vec<u8>)> {
         let (mut requests, mut rest) = (Vec::new(), self.0.iter().peekable());
         while rest.peek().is_some() {
             let (mut lists, mut bytes) = (ALL.map(|_| Vec::new()), 0);

@@ -240,10 +240,10 @@ impl Draft {
 }
 
 /// The last words of the warning about an invalid value: "...; DEFAULT is used instead".
-pub const FALLBACK_SUFFIX: &str = "is used instead";
+pub(crate) const FALLBACK_SUFFIX: &str = "is used instead";
 
 /// Removes "; DEFAULT is used instead" from a warning.
-pub fn without_fallback(warning: &str) -> &str {
+pub(crate) fn without_fallback(warning: &str) -> &str {
     warning.strip_suffix(FALLBACK_SUFFIX).and_then(|rest| rest.rsplit_once("; ")).map_or(warning, |(cause, _)| cause)
 }
 

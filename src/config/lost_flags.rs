@@ -16,7 +16,11 @@ const DASHES: [char; 6] = ['-', '\u{2010}', '\u{2011}', '\u{2013}', '\u{2014}', 
 
 /// Returns a warning for each flag in `scripts` or the environment that is missing from `passed`.
 /// `passed` holds the definitions that do reach the server, with or without the prefix `zookeeper.`.
-pub fn find(scripts: &BTreeMap<PathBuf, String>, passed: &[&Setting], outside: &dyn Outside) -> Vec<ConfigNotice> {
+pub(crate) fn find(
+    scripts: &BTreeMap<PathBuf, String>,
+    passed: &[&Setting],
+    outside: &dyn Outside,
+) -> Vec<ConfigNotice> {
     let names = jvm::FLAG_VARIABLES.into_iter().chain(jvm::KAFKA_FLAG_VARIABLES).chain(MISTAKEN_VARIABLES);
     let mut texts = Vec::from_iter(names.filter_map(|name| Some((Place::Environment(name), outside.variable(name)?))));
     for (file, script) in scripts {

@@ -2,13 +2,13 @@
 
 /// Like Java's `Long.parseLong`: an optional sign and decimal digits. Apache uses this for *native* keys, those that
 /// its zoo.cfg parser reads itself, such as `tickTime`.
-pub fn parse_long(text: &str) -> Option<i64> {
+pub(crate) fn parse_long(text: &str) -> Option<i64> {
     // Rust accepts the same sign and digits. Java also accepts digits of other scripts, which no operator writes.
     text.parse().ok()
 }
 
 /// Like Java's `Long.decode`, which also accepts `0x1f`, `#1f` and octal `017`. Apache uses this for system properties.
-pub fn decode_long(text: &str) -> Option<i64> {
+pub(crate) fn decode_long(text: &str) -> Option<i64> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),
@@ -31,7 +31,7 @@ pub fn decode_long(text: &str) -> Option<i64> {
 }
 
 /// A native boolean: `true` or `false` in any case, nothing else (CF-04).
-pub fn strict_bool(text: &str) -> Option<bool> {
+pub(crate) fn strict_bool(text: &str) -> Option<bool> {
     if text.eq_ignore_ascii_case("true") {
         Some(true)
     } else if text.eq_ignore_ascii_case("false") {
@@ -44,7 +44,7 @@ pub fn strict_bool(text: &str) -> Option<bool> {
 /// Parses a duration such as `90ms` or `-1` into milliseconds. A number without a suffix is multiplied by
 /// `bare_unit_ms`. Accepts everything that Apache's `Time.parseTimeInterval` does. Returns `None` on invalid text or
 /// overflow.
-pub fn interval_ms(text: &str, bare_unit_ms: i64) -> Option<i64> {
+pub(crate) fn interval_ms(text: &str, bare_unit_ms: i64) -> Option<i64> {
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let time = ringkeeper_wire::base::duration::parse(text, bare_unit_ms.try_into().ok())?;
     i64::try_from(time.as_millis()).ok().map(|ms| sign * ms)

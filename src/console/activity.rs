@@ -58,7 +58,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    pub fn is_read(&self) -> bool {
+    pub(crate) fn is_read(&self) -> bool {
         self.counts.reads > 0.0
     }
 }
@@ -99,7 +99,7 @@ impl Activity {
 
     /// Returns each sample with its share of the per-second rates over the last `seconds`. Older samples are included
     /// with a rate of 0, because they still help to recognize parents with many rarely used children.
-    pub fn loads(&self, seconds: Option<u32>) -> impl Iterator<Item = (&Sample, Load)> {
+    pub(crate) fn loads(&self, seconds: Option<u32>) -> impl Iterator<Item = (&Sample, Load)> {
         let recent = (seconds.unwrap_or(WINDOW_SECONDS) * ROUNDS_PER_SECOND) as usize;
         let seconds: f64 = self.rounds.iter().take(recent).map(|round| round.seconds).sum();
         self.rounds.iter().enumerate().flat_map(move |(age, round)| {

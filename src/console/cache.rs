@@ -41,12 +41,12 @@ impl<K, T> Default for Cache<K, T> {
 
 impl<K: PartialEq, T> Cache<K, T> {
     /// Returns the cached result for `key` if it is fresh. Otherwise runs `make`, and caches its result.
-    pub async fn get(&self, key: K, make: impl Future<Output = Result<T, Failure>>) -> Result<Arc<T>, Failure> {
+    pub(crate) async fn get(&self, key: K, make: impl Future<Output = Result<T, Failure>>) -> Result<Arc<T>, Failure> {
         self.get_or_revalidate(key, |_| false, make).await
     }
 
     /// Like [`Cache::get`], but also returns an expired result if `is_still_true` confirms it.
-    pub async fn get_or_revalidate(
+    pub(crate) async fn get_or_revalidate(
         &self,
         key: K,
         is_still_true: impl FnOnce(&T) -> bool,
@@ -57,7 +57,7 @@ impl<K: PartialEq, T> Cache<K, T> {
 
     /// Like [`Cache::get`]. If `is_current`, accepts only a result whose computation began after this call. `make` must
     /// then not use older cached results either.
-    pub async fn get_current(
+    pub(crate) async fn get_current(
         &self,
         is_current: bool,
         key: K,
@@ -92,7 +92,7 @@ impl<K: PartialEq, T> Cache<K, T> {
     }
 
     /// Frees unused results. Does nothing while a result is being computed.
-    pub fn sweep(&self) {
+    pub(crate) fn sweep(&self) {
         if let Ok(mut entries) = self.0.try_lock() {
             entries.retain(|it| it.fresh_until.elapsed() < EVICT_AFTER);
         }

@@ -293,7 +293,7 @@ pub(super) fn clock() -> i64 {
 }
 
 impl Pulse {
-    pub fn of(console: &Console, replica: &ReplicaReport) -> Pulse {
+    pub(crate) fn of(console: &Console, replica: &ReplicaReport) -> Pulse {
         let ports = &console.control.config.client;
         Pulse {
             sync_ms: locked(&console.state.samples.points).iter().rev().find_map(|point| point.sync_ms),

@@ -78,7 +78,7 @@ impl RequestCounts {
     }
 
     /// Drops checkpoints that are too old for a current rate.
-    pub fn sweep(&mut self) {
+    pub(crate) fn sweep(&mut self) {
         self.0.retain(|(then, _)| then.elapsed() < 6 * Self::CHECKPOINT_INTERVAL);
     }
 }

@@ -135,7 +135,7 @@ fn ask<T: DeserializeOwned>(
 
 impl User {
     /// This member's rows, and those of the others.
-    pub async fn gather<T: DeserializeOwned + Clone + Send + 'static>(
+    pub(crate) async fn gather<T: DeserializeOwned + Clone + Send + 'static>(
         &self,
         own: &[T],
         target: &str,

@@ -152,7 +152,7 @@ async fn show_past(user: User, Query(params): Query<HistoryParams>) -> Result<Re
 
 impl HistoryParams {
     /// The parameters that select an accident.
-    pub fn accident(&self) -> Result<AccidentQuery, Failure> {
+    pub(crate) fn accident(&self) -> Result<AccidentQuery, Failure> {
         let path = self.path.clone().ok_or_else(|| bad_request("name a path"))?;
         check_path(&path)?;
         Ok(AccidentQuery {

@@ -46,7 +46,7 @@ impl Sum for Load {
 }
 
 impl Load {
-    pub fn scaled(self, factor: f64) -> Load {
+    pub(crate) fn scaled(self, factor: f64) -> Load {
         Load { reads: self.reads * factor, writes: self.writes * factor, bytes: self.bytes * factor, ..self }
     }
 

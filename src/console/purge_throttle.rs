@@ -72,7 +72,7 @@ pub(super) struct PurgeThrottle {
 }
 
 impl PurgeThrottle {
-    pub fn new(machines: &Machines, purpose: Purpose) -> PurgeThrottle {
+    pub(crate) fn new(machines: &Machines, purpose: Purpose) -> PurgeThrottle {
         PurgeThrottle {
             machines: machines.clone(),
             runtime: Handle::current(),
@@ -83,7 +83,7 @@ impl PurgeThrottle {
     }
 
     /// Wraps `is_over`, which a query calls between its reads, so that a call also waits if the budget is used up.
-    pub fn wrap(&self, is_over: impl Fn() -> bool) -> impl Fn() -> bool {
+    pub(crate) fn wrap(&self, is_over: impl Fn() -> bool) -> impl Fn() -> bool {
         move || {
             if self.running_since.get().is_none_or(|since| since.elapsed() >= POLL_INTERVAL) {
                 self.poll(&is_over);
@@ -93,7 +93,7 @@ impl PurgeThrottle {
     }
 
     /// Charges the query's last reads. If the query has seen a purge, mentions that in an error or incomplete answer.
-    pub fn finish<T: AsMut<Known>>(&self, mut found: Result<T, CodedFailure>) -> Result<T, CodedFailure> {
+    pub(crate) fn finish<T: AsMut<Known>>(&self, mut found: Result<T, CodedFailure>) -> Result<T, CodedFailure> {
         if self.has_seen_purge.get() {
             self.charge();
             match &mut found {

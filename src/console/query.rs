@@ -72,7 +72,7 @@ pub(super) struct QuerySlot {
 impl QuerySlot {
     /// Waits for a free slot. The access rules must allow `action` on `path`, so that no answer reveals whether a
     /// protected znode has existed.
-    pub async fn take(user: &User, action: Action, path: &str) -> Result<QuerySlot, Failure> {
+    pub(crate) async fn take(user: &User, action: Action, path: &str) -> Result<QuerySlot, Failure> {
         let (control, deadline) = (&user.console.control, Instant::now() + QUERY_TIMEOUT);
         let is_super = user.ids.iter().any(|id| id.scheme == SUPER);
         // An operator who has turned the console off does not expect znode values on this port.
@@ -102,13 +102,13 @@ impl QuerySlot {
     }
 
     /// Makes this slot's queries yield to a purge on a nearly full disk.
-    pub fn for_listing(self) -> QuerySlot {
+    pub(crate) fn for_listing(self) -> QuerySlot {
         QuerySlot { purpose: Purpose::Listing, ..self }
     }
 
     /// Runs `query`, and returns its whole result. The result must fit into one page, and the query stops at the
     /// deadline.
-    pub async fn ask<T: QueryResult>(
+    pub(crate) async fn ask<T: QueryResult>(
         &self,
         query: impl FnOnce(&Source<'_>, Option<&dyn Asker>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, CodedFailure> {
@@ -131,7 +131,7 @@ impl QuerySlot {
 
     /// Runs `query`, and streams its output as binary [`records`], without a limit on size or time. The HTTP status is
     /// sent first, so the real status and any error go into the last record.
-    pub async fn stream<T: QueryResult>(
+    pub(crate) async fn stream<T: QueryResult>(
         self,
         query: impl FnOnce(&Source<'_>, Option<&dyn Asker>, &mut Sender) -> Result<T, Error> + Send + 'static,
     ) -> Result<Response, Failure> {
@@ -159,7 +159,7 @@ impl QuerySlot {
     }
 
     /// Encodes no faster than the caller reads.
-    pub fn json(self, answer: impl Serialize + Send + 'static) -> Result<Response, Failure> {
+    pub(crate) fn json(self, answer: impl Serialize + Send + 'static) -> Result<Response, Failure> {
         let (mut sender, response) = self.sender("application/json");
         self.spawn(move || _ = serde_json::to_writer(&mut sender, &answer).map(|()| sender.flush()))?;
         Ok(response)
@@ -222,7 +222,7 @@ pub(super) struct Sender {
 
 impl Sender {
     /// Ignores send errors. The query detects a closed connection through `is_over`.
-    pub fn put(&mut self, record: &Record) {
+    pub(crate) fn put(&mut self, record: &Record) {
         record.put(&mut self.buffer);
         let _ = self.flush_if_full();
     }

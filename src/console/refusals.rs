@@ -73,7 +73,7 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    pub async fn of(control: &Control) -> Result<Tables, Failure> {
+    pub(crate) async fn of(control: &Control) -> Result<Tables, Failure> {
         let enforcers = control.machines.shards(|shard, _, _| shard.enforcer()).await?;
         let tables = compute(move || {
             let Some(Some(first)) = enforcers.first() else { return Tables::default() };

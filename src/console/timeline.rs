@@ -60,7 +60,7 @@ pub(super) struct Timeline {
 
 impl Timeline {
     /// Adds events. Several members report the same change, so only the earliest report is kept.
-    pub fn merge(&mut self, events: impl IntoIterator<Item = Event>) {
+    pub(crate) fn merge(&mut self, events: impl IntoIterator<Item = Event>) {
         self.events.extend(events);
         self.events.sort_by_key(|it| it.at);
         // Drop an event that repeats a member's previous state. Up/down and list changes are tracked separately.
@@ -79,7 +79,7 @@ impl Timeline {
     }
 
     /// Records that a member is up or down at `at` (milliseconds since 1970), if that changes its known state.
-    pub fn record_state(&mut self, at: i64, member: String, is_up: bool, is_exact: bool) {
+    pub(crate) fn record_state(&mut self, at: i64, member: String, is_up: bool, is_exact: bool) {
         // Either the member was down and is up now, or the reverse.
         if self.down(&member).is_some() == is_up {
             // Keep the new event after this member's earlier events, which may come from a server whose clock is ahead.
@@ -97,7 +97,7 @@ impl Timeline {
 
     /// Records changes from this server's own status report. Every member records changes to the member list. An
     /// established leader also records which voters are up.
-    pub fn observe(&mut self, replica: &ReplicaReport) {
+    pub(crate) fn observe(&mut self, replica: &ReplicaReport) {
         let Some(member) = &replica.member else { return };
         let Ok(view) = View::parse(&member.view) else { return };
         let at = replica.now_wall.0;

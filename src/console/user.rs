@@ -139,7 +139,7 @@ fn authenticate(console: &Console, credentials: &str, from: IpAddr) -> Result<Ve
 
 impl User {
     /// `None` without a login.
-    pub fn name(&self) -> Option<&str> {
+    pub(crate) fn name(&self) -> Option<&str> {
         match &self.credentials {
             Some(credentials) => credentials.split_once(' ')?.1.split(':').next(),
             None => self.ids.iter().find(|id| id.scheme == "sasl").map(|id| &*id.id),
@@ -147,7 +147,7 @@ impl User {
     }
 
     /// The access rules for this user. Fails if the user is in the access file and has given a wrong password.
-    pub async fn access(&self) -> Result<&CallerAccess, Failure> {
+    pub(crate) async fn access(&self) -> Result<&CallerAccess, Failure> {
         let fetch = || async {
             let access = self.console.control.access_of(self.ids.clone(), Some(self.address.ip())).await?;
             access.check_password().map(|()| access)
@@ -155,12 +155,12 @@ impl User {
         self.access.get_or_try_init(fetch).await
     }
 
-    pub fn rules_allow(&self, action: Action, path: &str) -> bool {
+    pub(crate) fn rules_allow(&self, action: Action, path: &str) -> bool {
         self.access.get().is_some_and(|access| access.allows(action, path))
     }
 
     /// Fails if the access rules refuse the action.
-    pub async fn require(&self, action: Action, path: &str) -> Result<(), Failure> {
+    pub(crate) async fn require(&self, action: Action, path: &str) -> Result<(), Failure> {
         self.access().await?.require(action, path, self.recording)
     }
 
@@ -169,7 +169,7 @@ impl User {
     }
 
     /// Whether the znode's ACL and its access rule both give the user this one permission.
-    pub fn may(&self, info: &ZnodeInfo, permission: i32) -> bool {
+    pub(crate) fn may(&self, info: &ZnodeInfo, permission: i32) -> bool {
         let action = match permission {
             Perms::READ => Action::Read,
             Perms::WRITE => Action::SetData,
@@ -184,16 +184,16 @@ impl User {
     ///
     /// The ancestors' access rules are not checked. A user whose rule allows only `/apps/a` knows that path without
     /// listing `/apps`.
-    pub fn can_discover(&self, path: &str, ancestor_acls: &AncestorAcls, from: &str) -> bool {
+    pub(crate) fn can_discover(&self, path: &str, ancestor_acls: &AncestorAcls, from: &str) -> bool {
         self.rules_allow(Action::Read, path) && ancestor_acls.below(from).all(|list| self.acl_grants_read(list))
     }
 
-    pub fn may_read(&self, path: &str, list: &AclList) -> bool {
+    pub(crate) fn may_read(&self, path: &str, list: &AclList) -> bool {
         self.rules_allow(Action::Read, path) && self.acl_grants_read(list)
     }
 
     /// Whether the user could find `path` by listing its ancestors. The path need not exist, or be valid.
-    pub async fn may_see_path(&self, path: &str) -> Result<bool, Failure> {
+    pub(crate) async fn may_see_path(&self, path: &str) -> Result<bool, Failure> {
         let wanted = path.to_owned();
         let lists = self.console.control.machines.shard(move |shard, _, _| {
             let ancestors = wanted.match_indices('/').map(|(at, _)| &wanted[..at.max(1)]);
@@ -209,14 +209,14 @@ impl User {
     }
 
     /// The znode, if a client with these identities could read it. Every answer about a znode begins here.
-    pub async fn read(&self, path: &str) -> Result<ZnodeInfo, Failure> {
+    pub(crate) async fn read(&self, path: &str) -> Result<ZnodeInfo, Failure> {
         check_path(path)?;
         self.require(Action::Read, path).await?;
         self.read_by_acl(path).await
     }
 
     /// As [`User::read`], for a znode that the user has not asked for. A refusal is not recorded.
-    pub async fn read_without_recording(&self, path: &str) -> Result<ZnodeInfo, Failure> {
+    pub(crate) async fn read_without_recording(&self, path: &str) -> Result<ZnodeInfo, Failure> {
         self.access().await?.require(Action::Read, path, Recording::Off)?;
         self.read_by_acl(path).await
     }
@@ -224,12 +224,12 @@ impl User {
     /// Checks that the user may see clients, which only needs read permission in the ACL of `/`. Access rules hide
     /// paths but not clients. So subtree owners and other members can use these pages even if the rule of `/` allows
     /// nothing.
-    pub async fn require_client_list_access(&self) -> Result<(), Failure> {
+    pub(crate) async fn require_client_list_access(&self) -> Result<(), Failure> {
         self.read_by_acl("/").await.map(drop)
     }
 
     /// Fails if the user may not create `path`. The access rule of the new znode applies, not that of its parent.
-    pub async fn require_create_access(&self, path: &str) -> Result<(), Failure> {
+    pub(crate) async fn require_create_access(&self, path: &str) -> Result<(), Failure> {
         // `require` records a refusal even in report mode. There the create goes ahead, and the shard records it too.
         // To avoid counting it twice, call `require` only if the create is really refused.
         if !self.access().await?.allows(Action::Create, path) {
@@ -238,7 +238,7 @@ impl User {
         self.read_by_acl(path::parent(path).unwrap_or("/")).await.map(drop)
     }
 
-    pub async fn require_administrator(&self) -> Result<(), Failure> {
+    pub(crate) async fn require_administrator(&self) -> Result<(), Failure> {
         match self.may(&self.read_without_recording("/").await?, Perms::ADMIN) {
             true => Ok(()),
             false => Err(forbidden("this page needs the permission admin on /: log in as somebody who has it")),

@@ -38,7 +38,7 @@ pub(super) struct ApacheSnapshot {
 }
 
 impl ApacheSnapshot {
-    pub fn empty(rules: TreeRules) -> ApacheSnapshot {
+    pub(crate) fn empty(rules: TreeRules) -> ApacheSnapshot {
         let (sessions, provenance) = Default::default();
         ApacheSnapshot { tree: Tree::new(rules), sessions, digest: None, last_zxid: None, provenance }
     }

@@ -270,7 +270,11 @@ impl AccessFilter<'_> {
     /// Chooses a name under which to report the hidden `path`, without revealing a name that the asker cannot list.
     /// Walks from `query_path` down to `path` in the current tree. Returns the first ancestor that the asker may not
     /// read, or else `path`. Returns `None` if an ancestor is missing.
-    pub fn visible_path_or_ancestor<'p>(&self, path: &'p str, query_path: &str) -> Result<Option<&'p str>, Error> {
+    pub(crate) fn visible_path_or_ancestor<'p>(
+        &self,
+        path: &'p str,
+        query_path: &str,
+    ) -> Result<Option<&'p str>, Error> {
         let ancestors = Vec::from_iter(path_and_ancestors(path, query_path).skip(1));
         let mut downwards = ancestors.iter().zip(self.asker.present(&ancestors)?).rev();
         let missing_or_unreadable = downwards
@@ -280,7 +284,7 @@ impl AccessFilter<'_> {
 
     /// Removes the znodes that the asker may not see, and returns the roots of the removed subtrees.
     /// `znodes` is one sorted page of the state at `zxid`. Pass the same `hidden_parents` for every page.
-    pub fn hide_znodes(
+    pub(crate) fn hide_znodes(
         &self,
         znodes: &mut Vec<Znode>,
         query_path: &str,
@@ -313,7 +317,7 @@ impl AccessFilter<'_> {
 
     /// Like [`AccessFilter::hide_znodes`], for the copies of znodes that an undo would restore. A path may have been
     /// recorded in several past states of the tree. The rights are checked for the first and the last of those states.
-    pub fn hide_recorded(
+    pub(crate) fn hide_recorded(
         &self,
         page: &mut Vec<RecordedZnode>,
         query_path: &str,
@@ -344,7 +348,7 @@ impl AccessFilter<'_> {
 
     /// Removes the changes that the asker may not see. A change reveals a znode's name, so the asker must also be able
     /// to list its ancestors, from `query_path` down. `changes` is sorted newest first.
-    pub fn hide_changes(&self, changes: &mut Vec<Change>, query_path: &str) -> Result<(), Error> {
+    pub(crate) fn hide_changes(&self, changes: &mut Vec<Change>, query_path: &str) -> Result<(), Error> {
         changes.retain(|change| path_and_ancestors(&change.path, query_path).nth(DEPTH_MAX).is_none());
         // Access rules are checked only for the znode itself. A client that may read only `/apps/a` already knows the
         // name `/apps`.

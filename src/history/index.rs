@@ -27,7 +27,7 @@ const MAGIC: [u8; 8] = *b"rkindx\0\x02";
 
 /// A block ends when its records total this many bytes. Batches are padded on disk, so a block of small batches also
 /// ends when it spans eight times this size in the file.
-pub const BLOCK_BYTES: usize = 128 << 10;
+pub(crate) const BLOCK_BYTES: usize = 128 << 10;
 const BLOCKS_MAX: usize = 1 << 16;
 const ENTRIES_PER_BUCKET: usize = 256;
 
@@ -44,11 +44,11 @@ pub(crate) struct Key(u32);
 
 impl Key {
     /// Any setACL.
-    pub const ACLS: Key = Key(0x5e7a_c1a1);
+    pub(crate) const ACLS: Key = Key(0x5e7a_c1a1);
     /// Any closeSession. A replay needs all of them, because they may not list the ephemeral znodes that they delete.
-    pub const CLOSES: Key = Key(0xc105_e5e5);
+    pub(crate) const CLOSES: Key = Key(0xc105_e5e5);
     /// A closeSession that may have deleted ephemeral znodes without listing them.
-    pub const UNLISTED_CLOSES: Key = Key(0x0471_57ed);
+    pub(crate) const UNLISTED_CLOSES: Key = Key(0x0471_57ed);
 
     /// The seed gives different keys to a path, a session and a subtree with the same bytes.
     fn of(seed: u32, bytes: &[u8]) -> Key {
@@ -56,16 +56,16 @@ impl Key {
         Key(crc32c::crc32c_append(seed, bytes).wrapping_mul(0x9e37_79b1))
     }
 
-    pub fn path(path: &str) -> Key {
+    pub(crate) fn path(path: &str) -> Key {
         Key::of(1, path.as_bytes())
     }
 
-    pub fn session(session: SessionId) -> Key {
+    pub(crate) fn session(session: SessionId) -> Key {
         Key::of(2, &session.0.to_le_bytes())
     }
 
     /// The keys that match `top` and its descendants. Returns `None` for the root, which matches every block.
-    pub fn subtree(top: &str) -> Option<Vec<Key>> {
+    pub(crate) fn subtree(top: &str) -> Option<Vec<Key>> {
         Some(vec![Key::path(top), Key::ancestors(top).last()?])
     }
 
@@ -116,23 +116,23 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    pub fn offset(&self) -> u64 {
+    pub(crate) fn offset(&self) -> u64 {
         self.offset.get()
     }
 
-    pub fn first(&self) -> Zxid {
+    pub(crate) fn first(&self) -> Zxid {
         Zxid(self.first.get())
     }
 
-    pub fn last(&self) -> Zxid {
+    pub(crate) fn last(&self) -> Zxid {
         Zxid(self.last.get())
     }
 
-    pub fn earliest(&self) -> WallMs {
+    pub(crate) fn earliest(&self) -> WallMs {
         WallMs(self.earliest.get())
     }
 
-    pub fn latest(&self) -> WallMs {
+    pub(crate) fn latest(&self) -> WallMs {
         WallMs(self.latest.get())
     }
 }
@@ -156,7 +156,7 @@ pub(crate) struct SegmentStart {
 
 impl SegmentStart {
     /// `None`: the file has nothing of this journal that can be read.
-    pub fn read(files: &dyn Files, journal: u64, segment: SegmentId) -> Option<SegmentStart> {
+    pub(crate) fn read(files: &dyn Files, journal: u64, segment: SegmentId) -> Option<SegmentStart> {
         let (mut walk, mut segment_start) = (Walk::new(journal, vec![segment]), None);
         while let Ok(Some(batch)) = walk.next(&mut |id, at, length, into| files.read_segment(id, at, length, into)) {
             let segment_start = segment_start.get_or_insert(SegmentStart {
@@ -188,7 +188,7 @@ pub(crate) fn file_name(segment: SegmentId) -> String {
 }
 
 impl Index {
-    pub fn load(files: &dyn Files, journal: u64, segment: SegmentId) -> Option<Index> {
+    pub(crate) fn load(files: &dyn Files, journal: u64, segment: SegmentId) -> Option<Index> {
         let index = Index::decode(&*files.open(Folder::History, &file_name(segment)).ok()?)?;
         (index.header.journal.get() == journal && index.header.segment.get() == segment.0).then_some(index)
     }
@@ -209,7 +209,7 @@ impl Index {
 
     /// Builds the index by reading the segment. The segment is damaged if it ends before `next` begins, or before the
     /// end of the history. In that case indexing resumes at the next intact batch.
-    pub fn build(
+    pub(crate) fn build(
         source: &Source<'_>,
         segment: SegmentId,
         segment_start: SegmentStart,
@@ -239,37 +239,37 @@ impl Index {
     }
 
     /// Writes the index to disk, unless it has gaps. Frees the copy in memory if the write succeeds.
-    pub fn save(&mut self, files: &dyn Files) {
+    pub(crate) fn save(&mut self, files: &dyn Files) {
         let name = file_name(SegmentId(self.header.segment.get()));
         self.unsaved_file.take_if(|bytes| self.gaps.is_empty() && files.put(&name, bytes));
     }
 
-    pub fn unsaved_bytes(&self) -> usize {
+    pub(crate) fn unsaved_bytes(&self) -> usize {
         self.unsaved_file.as_ref().map_or(0, Vec::len)
     }
 
     /// Frees the memory of the keys. Queries must then read every block.
-    pub fn drop_keys(&mut self) {
+    pub(crate) fn drop_keys(&mut self) {
         (self.unsaved_file, self.buckets) = (None, Vec::new());
     }
 
-    pub fn segment_start(&self) -> SegmentStart {
+    pub(crate) fn segment_start(&self) -> SegmentStart {
         let time = Some(WallMs(self.header.first_time.get())).filter(|time| time.0 != i64::MIN);
         SegmentStart { first_batch: self.header.first_batch.get(), after: Zxid(self.header.after.get()), time }
     }
 
     /// The last zxid that could be read.
-    pub fn last(&self) -> Zxid {
+    pub(crate) fn last(&self) -> Zxid {
         Zxid(self.header.last.get())
     }
 
     /// Whether no batch is missing between this segment and `next`.
-    pub fn is_contiguous_with(&self, next: &SegmentStart) -> bool {
+    pub(crate) fn is_contiguous_with(&self, next: &SegmentStart) -> bool {
         self.header.is_contiguous_with(next)
     }
 
     /// For each block, whether it may have one of the keys. `None`: the file is gone or damaged.
-    pub fn look_up(&self, files: &dyn Files, keys: &[Key]) -> Option<Vec<bool>> {
+    pub(crate) fn look_up(&self, files: &dyn Files, keys: &[Key]) -> Option<Vec<bool>> {
         let name = file_name(SegmentId(self.header.segment.get()));
         let saved;
         let file: &dyn Stored = match &self.unsaved_file {

@@ -190,11 +190,11 @@ mod owner {
     #[derive(Serialize, Deserialize)]
     struct Owner(#[serde(with = "session")] SessionId);
 
-    pub fn serialize<S: Serializer>(owner: &SessionId, to: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: Serializer>(owner: &SessionId, to: S) -> Result<S::Ok, S::Error> {
         (*owner != SessionId::NONE).then_some(Owner(*owner)).serialize(to)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<SessionId, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<SessionId, D::Error> {
         Ok(Option::<Owner>::deserialize(from)?.map_or(SessionId::NONE, |owner| owner.0))
     }
 }

@@ -50,12 +50,12 @@ pub(crate) struct Scope<'a> {
 
 impl Scope<'_> {
     /// How far below the top a path is.
-    pub fn depth_of(&self, path: &str) -> Option<u64> {
+    pub(crate) fn depth_of(&self, path: &str) -> Option<u64> {
         let below = path.get(self.top.trim_end_matches('/').len()..).filter(|_| is_within(path, self.top))?;
         Some(if path == self.top { 0 } else { below.bytes().filter(|byte| *byte == b'/').count() as u64 })
     }
 
-    pub fn contains(&self, path: &str) -> bool {
+    pub(crate) fn contains(&self, path: &str) -> bool {
         self.depth_of(path).is_some_and(|depth| depth <= self.depth.into())
     }
 }

@@ -51,7 +51,7 @@ pub(crate) struct Recorder<'a> {
 impl Recorder<'_> {
     /// Records `znode` just before the transaction `zxid` applies `op`, or just after if `op` is a creation.
     /// `op` is `None` for an ancestor of a changed znode.
-    pub fn record(&mut self, znode: Znode, op: Option<Op>, zxid: Zxid) {
+    pub(crate) fn record(&mut self, znode: Znode, op: Option<Op>, zxid: Zxid) {
         let may = |permission| self.asker.is_none_or(|asker| asker.may(&znode.acl, permission));
         let (may_read, may_admin, state_zxid) = (may(Perms::READ), may(Perms::ADMIN), Zxid(zxid.0 - 1));
         let earlier = self.recorded.get(&znode.path).map(|it| &it.reversal.znode);
@@ -85,7 +85,7 @@ impl Recorder<'_> {
     }
 
     /// Tracks a write that is not one of the selected changes.
-    pub fn track_unselected_write(&mut self, &Write { path, txn }: &Write<'_>, zxid: Zxid) {
+    pub(crate) fn track_unselected_write(&mut self, &Write { path, txn }: &Write<'_>, zxid: Zxid) {
         let Some(record) = self.recorded.get_mut(path) else { return };
         self.bytes -= record.estimated_bytes();
         let Reversal { znode, fate, restored, .. } = &mut record.reversal;
@@ -112,7 +112,7 @@ impl Recorder<'_> {
         self.bytes += record.estimated_bytes();
     }
 
-    pub fn remove(&mut self, path: &str) {
+    pub(crate) fn remove(&mut self, path: &str) {
         self.bytes -= self.recorded.remove(path).map_or(0, |it| it.estimated_bytes());
     }
 }

@@ -102,7 +102,7 @@ pub(crate) enum BlockOrGap<'a> {
 
 impl<'a> Timeline<'a> {
     /// Reads the beginning of each segment that the bounds need, and no more.
-    pub fn load(source: &'a Source<'a>) -> Result<Timeline<'a>, Error> {
+    pub(crate) fn load(source: &'a Source<'a>) -> Result<Timeline<'a>, Error> {
         let Source { files, journal, floor, through, bounds, now, .. } = *source;
         let previous_journal = |newer: &Reach| earlier::previous_journal(files, newer.floor);
         let mut journals = Vec::from_iter(successors(Some(Reach { journal, floor, through }), previous_journal));
@@ -168,18 +168,18 @@ impl<'a> Timeline<'a> {
     }
 
     /// Whether the snapshot's own journal has lost the segments that follow the snapshot.
-    pub fn lacks_segments_after(&self, head: &SnapshotHead) -> bool {
+    pub(crate) fn lacks_segments_after(&self, head: &SnapshotHead) -> bool {
         let first = self.segments.iter().find(|it| it.journal_range.floor == head.floor);
         first.is_some_and(|first| !first.begins_journal() && head.zxid < first.start.after)
     }
 
     /// Whether the segments begin with the tree of a new server, which needs no snapshot.
-    pub fn starts_from_empty_tree(&self) -> bool {
+    pub(crate) fn starts_from_empty_tree(&self) -> bool {
         self.oldest_floor().0 == 0 && self.has_first_segment() && self.segments[0].start.after == Zxid::ZERO
     }
 
     /// Reads a snapshot's header. Returns `None` if it is damaged, or is not in the committed part of these journals.
-    pub fn snapshot_header(&self, snapshot: Zxid) -> Option<SnapshotHead> {
+    pub(crate) fn snapshot_header(&self, snapshot: Zxid) -> Option<SnapshotHead> {
         let head = self.source.files.snapshot_head(snapshot)?;
         let journal_range = self.journals.iter().find(|it| it.floor == head.floor)?;
         // A snapshot with the journal identity 0 fits any journal.
@@ -187,13 +187,13 @@ impl<'a> Timeline<'a> {
     }
 
     /// The time of [`Timeline::start`]. Skips the search for the zxid at the age limit, which needs an index.
-    pub fn start_time(mut self) -> Option<WallMs> {
+    pub(crate) fn start_time(mut self) -> Option<WallMs> {
         self.oldest_shown.take_if(|(_, start_reason)| *start_reason == Start::Age);
         self.start().ok().map(|((_, time), _)| time)
     }
 
     /// Returns the oldest state that queries may see, and the reason why the history starts there.
-    pub fn start(&self) -> Result<(ZxidAndTime, Start), Error> {
+    pub(crate) fn start(&self) -> Result<(ZxidAndTime, Start), Error> {
         let first_time = self.segments.iter().find_map(|segment| segment.start.time);
         let oldest =
             self.snapshots.iter().find_map(|zxid| self.snapshot_header(*zxid)).map(|head| (head.zxid, head.wall));
@@ -243,7 +243,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// Returns the index of a segment, and builds it if necessary.
-    pub fn index(&self, segment_index: usize) -> Result<&Index, Error> {
+    pub(crate) fn index(&self, segment_index: usize) -> Result<&Index, Error> {
         let (Segment { id, start, index, journal_range, .. }, source) = (&self.segments[segment_index], self.source);
         if let Some(index) = index.get() {
             return Ok(index);
@@ -276,12 +276,12 @@ impl<'a> Timeline<'a> {
     }
 
     /// The ranges that synchronizations with the leader have skipped, oldest first.
-    pub fn sync_gaps(&self) -> impl Iterator<Item = Gap> {
+    pub(crate) fn sync_gaps(&self) -> impl Iterator<Item = Gap> {
         (0..self.segments.len()).filter_map(|segment_index| self.sync_gap_after(segment_index))
     }
 
     /// Considers only the gaps that end at or before `zxid`.
-    pub fn last_sync_gap_end(&self, zxid: Zxid) -> Zxid {
+    pub(crate) fn last_sync_gap_end(&self, zxid: Zxid) -> Zxid {
         self.sync_gaps().map(|gap| gap.through).filter(|end| *end <= zxid).last().unwrap_or(Zxid::NONE)
     }
 
@@ -307,14 +307,14 @@ impl<'a> Timeline<'a> {
     }
 
     /// The indexes of the segments that may have transactions after `after`, up to `through`.
-    pub fn segments_covering(&self, after: Zxid, through: Zxid) -> std::ops::Range<usize> {
+    pub(crate) fn segments_covering(&self, after: Zxid, through: Zxid) -> std::ops::Range<usize> {
         let start = self.segments.partition_point(|segment| segment.start.after <= after).saturating_sub(1);
         let end = self.segments.partition_point(|segment| segment.start.after < through);
         if after < through { start..end.max(start) } else { 0..0 }
     }
 
     /// The blocks and gaps of a segment in this range, oldest first. With `keys`, only blocks that may match a key.
-    pub fn blocks_and_gaps(
+    pub(crate) fn blocks_and_gaps(
         &self,
         segment_index: usize,
         after: Zxid,
@@ -341,7 +341,12 @@ impl<'a> Timeline<'a> {
     }
 
     /// Visits the committed transactions of a block, oldest first. [`Error::Damaged`] names the unreadable rest.
-    pub fn read(&self, segment: SegmentId, block: &Block, visit: &mut dyn FnMut(&Entry<'_>)) -> Result<(), Error> {
+    pub(crate) fn read(
+        &self,
+        segment: SegmentId,
+        block: &Block,
+        visit: &mut dyn FnMut(&Entry<'_>),
+    ) -> Result<(), Error> {
         self.source.check_time_limit()?;
         let journal_range = self.segments[self.segments.partition_point(|it| it.id < segment)].journal_range;
         let (files, through) = (self.source.files, block.last().min(journal_range.through));
@@ -374,7 +379,7 @@ impl<'a> Timeline<'a> {
 
     /// Visits the transactions after `after` up to `through`, oldest first. May skip those that match none of the
     /// `keys`.
-    pub fn scan(
+    pub(crate) fn scan(
         &self,
         (after, through): (Zxid, Zxid),
         keys: Option<&[Key]>,
@@ -420,7 +425,11 @@ impl<'a> Timeline<'a> {
 
     /// Finds the last transaction after `after` whose time is at most `time`.
     /// Also returns a warning if the clock went back, or if later transactions cannot be read.
-    pub fn last_txn_at_time(&self, time: WallMs, after: Zxid) -> Result<(Option<ZxidAndTime>, Option<String>), Error> {
+    pub(crate) fn last_txn_at_time(
+        &self,
+        time: WallMs,
+        after: Zxid,
+    ) -> Result<(Option<ZxidAndTime>, Option<String>), Error> {
         let mut gap_warning = None;
         for segment_index in self.segments_covering(after, self.source.through).rev() {
             // If the leader's snapshot follows this segment and is old enough, that snapshot is the answer.
@@ -477,14 +486,14 @@ impl<'a> Timeline<'a> {
     }
 
     /// The tree's digest before the transaction `zxid`.
-    pub fn digest_before(&self, zxid: Zxid) -> Option<i64> {
+    pub(crate) fn digest_before(&self, zxid: Zxid) -> Option<i64> {
         let ((last, _), mut found) = (self.last_txn_at_zxid(Zxid(zxid.0 - 1), Zxid::ZERO).ok()??, None);
         let _ = self.scan((Zxid(last.0 - 1), last), None, &mut |entry| found = entry.digest.map(|it| it.tree));
         found.or_else(|| Some(self.snapshot_header(last)?.digest))
     }
 
     /// The last transaction after `after`, up to `zxid`.
-    pub fn last_txn_at_zxid(&self, zxid: Zxid, after: Zxid) -> Result<Option<ZxidAndTime>, Error> {
+    pub(crate) fn last_txn_at_zxid(&self, zxid: Zxid, after: Zxid) -> Result<Option<ZxidAndTime>, Error> {
         for segment_index in self.segments_covering(after, zxid).rev() {
             let mut found = None;
             let read = match self.blocks_and_gaps(segment_index, after, zxid, None)?.pop() {
@@ -510,13 +519,13 @@ impl<'a> Timeline<'a> {
 
 impl Timeline<'_> {
     /// Whether the state `zxid` was reached by this time.
-    pub fn was_reached_by(&self, zxid: Zxid, time: WallMs) -> bool {
+    pub(crate) fn was_reached_by(&self, zxid: Zxid, time: WallMs) -> bool {
         self.snapshot_header(zxid).is_some_and(|head| head.wall <= time)
             || self.last_txn_at_time(time, zxid).is_ok_and(|(found, _)| found.is_some())
     }
 
     /// Converts a moment into a zxid. A moment before the history is an error, unless the history starts at zxid 0.
-    pub fn zxid_of(&self, asked: Moment) -> Result<Zxid, Error> {
+    pub(crate) fn zxid_of(&self, asked: Moment) -> Result<Zxid, Error> {
         let (oldest_state, start_reason) = self.start()?;
         match asked {
             Moment::Zxid(zxid) if zxid >= oldest_state.0 => Ok(zxid.min(self.source.through)),

@@ -27,7 +27,7 @@ pub(crate) fn each_write<'a>(txn: &'a Txn<'a>, visit: &mut impl FnMut(Write<'a>)
 }
 
 impl Write<'_> {
-    pub fn change(&self, &TxnHeader { zxid, time, session, .. }: &TxnHeader) -> Change {
+    pub(crate) fn change(&self, &TxnHeader { zxid, time, session, .. }: &TxnHeader) -> Change {
         Change {
             zxid,
             time,
@@ -40,7 +40,7 @@ impl Write<'_> {
     }
 
     /// Returns `None` for an ephemeral znode that is deleted because its session ended.
-    pub fn client_op(&self) -> Option<Op> {
+    pub(crate) fn client_op(&self) -> Option<Op> {
         match self.txn {
             Txn::Create { .. } => Some(Op::Create),
             Txn::Delete { .. } => Some(Op::Delete),

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 /// Reports the running test as skipped. libtest has no such result and captures `eprintln!`, so this writes directly to
 /// standard error. Continuous integration fails on these lines.
-pub fn skip(reason: &str) {
+pub(crate) fn skip(reason: &str) {
     let line = format!("\nSKIPPED: {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     io::stderr().write_all(line.as_bytes()).expect("stderr takes a line");
 }

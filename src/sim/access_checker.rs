@@ -19,7 +19,7 @@ const RUNTIME_INCONSISTENCY: i32 = -2;
 
 /// The rule sets that a connection's shard has had. They decide about the connection's watch events.
 #[derive(Default)]
-pub struct RuleHistory {
+pub(crate) struct RuleHistory {
     /// The rules before the first reload.
     first: Rc<RuleSet>,
     /// (last zxid that the shard had applied before the reload, new rules), oldest first.
@@ -27,35 +27,35 @@ pub struct RuleHistory {
 }
 
 impl RuleHistory {
-    pub fn new(first: Rc<RuleSet>) -> RuleHistory {
+    pub(crate) fn new(first: Rc<RuleSet>) -> RuleHistory {
         RuleHistory { first, reloads: Vec::new() }
     }
 
-    pub fn on_reload(&mut self, applied: i64, rules: Rc<RuleSet>) {
+    pub(crate) fn on_reload(&mut self, applied: i64, rules: Rc<RuleSet>) {
         self.reloads.push((applied, rules));
     }
 
     /// The rules that were in force when the shard applied this transaction.
-    pub fn at(&self, zxid: i64) -> &Rc<RuleSet> {
+    pub(crate) fn at(&self, zxid: i64) -> &Rc<RuleSet> {
         self.reloads.iter().rfind(|(applied, _)| *applied < zxid).map_or(&self.first, |(_, rules)| rules)
     }
 
-    pub fn current(&self) -> &Rc<RuleSet> {
+    pub(crate) fn current(&self) -> &Rc<RuleSet> {
         self.at(i64::MAX)
     }
 }
 
 /// The rule sets in force between the sending of a request and its reply. The server may have used any of them.
 #[derive(Clone, Debug)]
-pub struct RuleWindow(pub Vec<Rc<RuleSet>>);
+pub(crate) struct RuleWindow(pub Vec<Rc<RuleSet>>);
 
 impl RuleWindow {
-    pub fn any(&self, condition: impl Fn(&RuleSet) -> bool) -> bool {
+    pub(crate) fn any(&self, condition: impl Fn(&RuleSet) -> bool) -> bool {
         self.0.iter().any(|rules| condition(rules))
     }
 
     /// Whether the rules explain this error code of a read. Fails if the read had to be refused, and was not.
-    pub fn refuses_read(&self, ids: &[Id], op: &Op, error: i32) -> Result<bool, Failure> {
+    pub(crate) fn refuses_read(&self, ids: &[Id], op: &Op, error: i32) -> Result<bool, Failure> {
         // A client may learn that an ancestor of its subtree is missing. The caller checks that it really is.
         let shows_absence =
             |rules: &RuleSet| error == NO_NODE && read_path(op).is_some_and(|it| rules.is_on_the_way(ids, it));
@@ -69,7 +69,7 @@ impl RuleWindow {
     ///
     /// A client may send a createIfNotExists (opcode 502) for a znode that it may see but not create. That must succeed
     /// if the znode exists. So the shard sends a `check` of the path, which can create nothing.
-    pub fn substitute(&self, ids: &[Id], op: &Op) -> Option<Op> {
+    pub(crate) fn substitute(&self, ids: &[Id], op: &Op) -> Option<Op> {
         let Op::Keeper(502, create) = op else { return None };
         let path = self.0.iter().find_map(|rules| rules.visible_parent(ids, create))?;
         Some(Op::Multi(vec![Op::Check { path: path.into(), version: -1 }]))
@@ -88,7 +88,7 @@ fn read_path(op: &Op) -> Option<&str> {
 }
 
 /// A write that was answered without a transaction.
-pub struct RefusedWrite<'a> {
+pub(crate) struct RefusedWrite<'a> {
     pub op: &'a Op,
     /// The identities of the client.
     pub ids: &'a [Id],
@@ -99,7 +99,7 @@ pub struct RefusedWrite<'a> {
 
 impl RefusedWrite<'_> {
     /// One of the rule sets must refuse the write with exactly this reply.
-    pub fn check(&self, window: &RuleWindow, reply: &Reply<'_>) -> Result<(), Failure> {
+    pub(crate) fn check(&self, window: &RuleWindow, reply: &Reply<'_>) -> Result<(), Failure> {
         if !window.any(|rules| !rules.allows(self.ids, self.op)) {
             return Err(violation!([1, 78], "the write was answered, but has no transaction"));
         }

@@ -11,7 +11,7 @@ use super::protocol::Op;
 use super::write_model::{permits, valid};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum RuleMode {
+pub(crate) enum RuleMode {
     #[default]
     NoFile,
     /// Violations are reported, but every request is allowed.
@@ -21,7 +21,7 @@ pub enum RuleMode {
 
 /// One version of a member's access file, with its mode.
 #[derive(Clone, Debug, Default)]
-pub struct RuleSet {
+pub(crate) struct RuleSet {
     pub mode: RuleMode,
     /// The permissions that are granted on each subtree, by the path of its top znode.
     pub subtrees: BTreeMap<&'static str, Vec<Acl>>,
@@ -47,13 +47,13 @@ impl RuleSet {
     }
 
     /// Whether the nearest listed subtree, if there is one, grants one of `perms`.
-    pub fn grants(&self, ids: &[Id], perms: i32, path: &str) -> bool {
+    pub(crate) fn grants(&self, ids: &[Id], perms: i32, path: &str) -> bool {
         let nearest = self.enforced().filter(|(top, _)| contains(top, path)).max_by_key(|(top, _)| top.len());
         nearest.is_none_or(|(_, entries)| permits(entries, ids, perms))
     }
 
     /// Whether the client has any permission in a listed subtree strictly below `path`.
-    pub fn is_on_the_way(&self, ids: &[Id], path: &str) -> bool {
+    pub(crate) fn is_on_the_way(&self, ids: &[Id], path: &str) -> bool {
         self.below(if path.is_empty() { "/" } else { path }).any(|entries| permits(entries, ids, Perms::ALL))
     }
 
@@ -68,7 +68,7 @@ impl RuleSet {
     }
 
     /// Whether the request as a whole is allowed.
-    pub fn allows(&self, ids: &[Id], op: &Op) -> bool {
+    pub(crate) fn allows(&self, ids: &[Id], op: &Op) -> bool {
         match op {
             // The final name is not known yet, so the parent's rule applies.
             Op::Create { path, flags, .. } if is_sequential(*flags) => {
@@ -116,7 +116,7 @@ impl RuleSet {
     ///
     /// For example, a client with rights only on `/apps/mine` tries to create the parent `/apps` first. Its library
     /// expects NodeExists, so the server answers that instead of NoAuth if the znode exists.
-    pub fn visible_parent<'a>(&self, ids: &[Id], op: &'a Op) -> Option<&'a str> {
+    pub(crate) fn visible_parent<'a>(&self, ids: &[Id], op: &'a Op) -> Option<&'a str> {
         let Op::Create { path, flags, .. } = op else { return None };
         let may_change = self.grants(ids, Perms::CREATE | Perms::DELETE, path);
         (!is_sequential(*flags) && !may_change && self.shows(ids, path)).then_some(path)

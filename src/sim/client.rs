@@ -11,13 +11,13 @@ use super::protocol::{ConnectRequest, ConnectResponse, Event, NODE_CHILDREN_CHAN
 use super::rng::Rng;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ClientState {
+pub(crate) enum ClientState {
     Down,
     Handshake,
     Up,
 }
 
-pub struct Client {
+pub(crate) struct Client {
     pub rng: Rng,
     pub address: String,
     pub state: ClientState,
@@ -59,7 +59,7 @@ pub struct Client {
 
 /// The result of the bytes that a client has read.
 #[derive(Debug, PartialEq, Eq)]
-pub enum ReadOutcome {
+pub(crate) enum ReadOutcome {
     /// The session is unchanged.
     Nothing,
     /// The server has accepted the handshake.
@@ -71,7 +71,7 @@ pub enum ReadOutcome {
 }
 
 impl Client {
-    pub fn new(rng: Rng, address: String) -> Client {
+    pub(crate) fn new(rng: Rng, address: String) -> Client {
         Client {
             rng,
             address,
@@ -99,7 +99,7 @@ impl Client {
     }
 
     /// A new connection's first frame.
-    pub fn hello(&mut self, timeout_ms: i32) -> ConnectRequest {
+    pub(crate) fn hello(&mut self, timeout_ms: i32) -> ConnectRequest {
         self.state = ClientState::Handshake;
         self.handshakes_overlap = std::mem::replace(&mut self.awaits_connect_response, true);
         self.old = self.rng.chance(100);
@@ -117,7 +117,7 @@ impl Client {
     }
 
     /// The connection has ended.
-    pub fn on_disconnected(&mut self) {
+    pub(crate) fn on_disconnected(&mut self) {
         self.state = ClientState::Down;
         self.link = None;
         let is_retried = |op: &Op| matches!(op, Op::Create { .. } | Op::Delete { .. } | Op::SetData { .. });
@@ -127,7 +127,7 @@ impl Client {
     }
 
     /// Starts over without a session.
-    pub fn forget_session(&mut self) {
+    pub(crate) fn forget_session(&mut self) {
         self.session = 0;
         self.password = [0; 16];
         self.last_zxid = 0;
@@ -136,7 +136,7 @@ impl Client {
     }
 
     /// Assigns an xid to a request, and records the request as unanswered.
-    pub fn register_request(&mut self, op: Op) -> (i32, Op) {
+    pub(crate) fn register_request(&mut self, op: Op) -> (i32, Op) {
         // The protocol reserves these xids.
         let xid = match &op {
             Op::Ping => -2,
@@ -161,7 +161,7 @@ impl Client {
     }
 
     /// The setWatches that a real client library sends after a reconnect; `None` if there are no watches.
-    pub fn set_watches(&mut self) -> Option<Op> {
+    pub(crate) fn set_watches(&mut self) -> Option<Op> {
         if self.watches.iter().all(BTreeSet::is_empty) {
             return None;
         }
@@ -176,7 +176,7 @@ impl Client {
     }
 
     /// Processes bytes from the server. Ignores malformed frames, because the checker reports them.
-    pub fn read(&mut self, bytes: &[u8]) -> ReadOutcome {
+    pub(crate) fn read(&mut self, bytes: &[u8]) -> ReadOutcome {
         self.inbox.extend_from_slice(bytes);
         let buffer = std::mem::take(&mut self.inbox);
         let mut rest = &buffer[..];

@@ -24,11 +24,11 @@ use super::write_model::{BAD_ARGUMENTS, MARSHALLING_ERROR, NO_WATCHER, UNIMPLEME
 use crate::failure::{Failure, violation};
 
 /// How long a member may take to report a session's activity to the leader, and to get the confirmation.
-pub const ACTIVITY_REPORT_US: u64 = 200_000;
+pub(crate) const ACTIVITY_REPORT_US: u64 = 200_000;
 
 /// A request that is not answered yet.
 #[derive(Clone, Debug)]
-pub struct PendingRequest {
+pub(crate) struct PendingRequest {
     pub xid: i32,
     pub op: Op,
     /// The newest zxid that any client had seen when the request was sent. A write must get a later zxid (invariant 1).
@@ -43,7 +43,7 @@ pub struct PendingRequest {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConnPhase {
+pub(crate) enum ConnPhase {
     Handshake(ConnectRequest),
     Live,
     /// The server has sent its last reply. No byte may follow.
@@ -51,7 +51,7 @@ pub enum ConnPhase {
 }
 
 /// The state of the whole server, which the checker needs to check an output.
-pub struct ServerContext<'a> {
+pub(crate) struct ServerContext<'a> {
     pub model: &'a Model,
     /// The zxid of every write in the commit order, by (session, cxid).
     pub write_zxids: &'a BTreeMap<(i64, i32), i64>,
@@ -85,7 +85,7 @@ impl ServerContext<'_> {
     }
 }
 
-pub struct ClientChecker {
+pub(crate) struct ClientChecker {
     pub shard: u16,
     pub conn: ConnId,
     pub phase: ConnPhase,
@@ -132,7 +132,7 @@ fn is_list(op: &Op) -> bool {
 }
 
 impl ClientChecker {
-    pub fn new(shard: u16, conn: ConnId, hello: ConnectRequest, address: &str, hostile: bool) -> ClientChecker {
+    pub(crate) fn new(shard: u16, conn: ConnId, hello: ConnectRequest, address: &str, hostile: bool) -> ClientChecker {
         let last_zxid = hello.last_zxid_seen;
         ClientChecker {
             shard,
@@ -163,7 +163,7 @@ impl ClientChecker {
     }
 
     /// The shard has got new access rules, after it had applied this zxid.
-    pub fn on_reload(&mut self, applied: i64, rules: &Rc<RuleSet>) {
+    pub(crate) fn on_reload(&mut self, applied: i64, rules: &Rc<RuleSet>) {
         self.pending.iter_mut().for_each(|pending| pending.rules.0.push(rules.clone()));
         match self.phase {
             // Reloads are recorded by zxid, to check watch events. But before the handshake is answered, the shard's
@@ -174,7 +174,7 @@ impl ClientChecker {
     }
 
     /// Checks new output.
-    pub fn on_output(&mut self, bytes: &[u8], context: &mut ServerContext<'_>) -> Result<(), Failure> {
+    pub(crate) fn on_output(&mut self, bytes: &[u8], context: &mut ServerContext<'_>) -> Result<(), Failure> {
         self.checked_bytes += bytes.len();
         if self.hostile {
             return Ok(());
@@ -200,7 +200,7 @@ impl ClientChecker {
 
     /// Checks after a call into the shard that the events of all applied transactions have been sent. Skipped while a
     /// long listing is pending, because events wait until the listing is complete.
-    pub fn on_turn(&mut self, context: &ServerContext<'_>) -> Result<(), Failure> {
+    pub(crate) fn on_turn(&mut self, context: &ServerContext<'_>) -> Result<(), Failure> {
         let awaits_list = self.pending.front().is_some_and(|pending| is_list(&pending.op)) || !self.partial.is_empty();
         if self.phase == ConnPhase::Live && !self.hostile && !awaits_list {
             self.advance(context.model, context.applied.1);
@@ -525,9 +525,9 @@ impl ClientChecker {
 }
 
 /// The credentials that the workload uses, with their ids from the documented examples of the protocol (parity A-26).
-pub const KNOWN_DIGESTS: [(&str, &str); 2] =
+pub(crate) const KNOWN_DIGESTS: [(&str, &str); 2] =
     [("user:pass", "user:smGaoVKd/cQkjm7b88GyorAUz20="), ("a:b:c", "a:cLzgnoJ6mP5qz3w+mwvPE2vDgu0=")];
 
-pub fn expect_error(reply: &Reply<'_>, code: i32) -> Result<(), Failure> {
+pub(crate) fn expect_error(reply: &Reply<'_>, code: i32) -> Result<(), Failure> {
     if reply.error == code { Ok(()) } else { Err(format!("expected error {code}").into()) }
 }

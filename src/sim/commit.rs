@@ -19,7 +19,7 @@ use crate::failure::{Failure, violation};
 
 /// A write that a client sent.
 #[derive(Clone, Debug)]
-pub struct SentWrite {
+pub(crate) struct SentWrite {
     pub op: Op,
     /// The identities of the client.
     pub ids: Vec<Id>,
@@ -32,13 +32,13 @@ pub struct SentWrite {
 
 /// When a write was sent, relative to the answer to its connection's handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SendPhase {
+pub(crate) enum SendPhase {
     BeforeGrant,
     AfterGrant,
 }
 
 /// The committed transactions, and the requests that caused them.
-pub struct Commits {
+pub(crate) struct Commits {
     pub model: Model,
     /// The zxids of all writes of clients, by (session, cxid).
     pub write_zxids: BTreeMap<(i64, i32), i64>,
@@ -83,7 +83,7 @@ const SESSION_EXPIRED: i32 = -112;
 const SESSION_MOVED: i32 = -118;
 
 /// A session that has ended without a closeSession request from its client.
-pub struct Expired {
+pub(crate) struct Expired {
     pub session: i64,
     /// The operator has ended it, and it could hold no lock or the operator has chosen not to wait.
     pub may_be_in_use: bool,
@@ -91,7 +91,7 @@ pub struct Expired {
 
 impl Commits {
     /// An empty commit order, with TTL znodes and without limits. The caller sets the fields that differ.
-    pub fn new() -> Commits {
+    pub(crate) fn new() -> Commits {
         Commits {
             model: Model::new(),
             write_zxids: BTreeMap::new(),
@@ -117,7 +117,7 @@ impl Commits {
 
     /// Checks the next transaction of the commit order, and applies it to the model. Returns the session that it
     /// expires, if any.
-    pub fn on_txn(&mut self, entry: txn::Entry<'_>) -> Result<Option<Expired>, Failure> {
+    pub(crate) fn on_txn(&mut self, entry: txn::Entry<'_>) -> Result<Option<Expired>, Failure> {
         let (header, digest, txn) = (entry.header, entry.digest, entry.txn.clone().into_owned());
         let mut expired = Vec::new();
         let shown = std::fmt::from_fn(|f| write!(f, "{header:?} {:?}", entry.txn));
@@ -143,7 +143,7 @@ impl Commits {
     }
 
     /// The sessions whose clients must have given up their locks if a restore is committed now.
-    pub fn ended_by_restore(&self) -> Vec<Expired> {
+    pub(crate) fn ended_by_restore(&self) -> Vec<Expired> {
         let sessions = self.model.sessions_at(i64::MAX).map(|(session, _)| session);
         let holders = sessions.filter(|session| !self.operator_ends_at_once && self.is_holder(*session));
         holders.map(|session| Expired { session, may_be_in_use: false }).collect()

@@ -22,7 +22,7 @@ use ringkeeper_wire::base::{Zxid, limits};
 use super::rng::Rng;
 use crate::failure::{Failure, violation};
 
-pub const SECTOR_BYTES: usize = 512;
+pub(crate) const SECTOR_BYTES: usize = 512;
 
 /// A snapshot file that is being written.
 #[derive(Debug, Clone)]
@@ -80,7 +80,7 @@ pub enum BitFlip {
 
 /// A fault that hits a whole file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum FileFault {
+pub(crate) enum FileFault {
     Emptied,
     Truncated,
     Missing,
@@ -494,7 +494,7 @@ fn surviving_sectors(sectors: usize, rng: &mut Rng) -> Vec<bool> {
 }
 
 /// The record bodies of a journal batch (`journal/batch.rs` draws the layout), read without the journal's code.
-pub fn records(batch: &[u8]) -> Result<Vec<&[u8]>, Failure> {
+pub(crate) fn records(batch: &[u8]) -> Result<Vec<&[u8]>, Failure> {
     const HEADER_BYTES: usize = 80;
     let word = |at: usize| batch.get(at..at + 4).map(|word| u32::from_le_bytes([word[0], word[1], word[2], word[3]]));
     // The header has the number of records at offset 12, and their total bytes at 64. Each record has an 8-byte prefix
@@ -511,7 +511,7 @@ pub fn records(batch: &[u8]) -> Result<Vec<&[u8]>, Failure> {
 }
 
 /// The disk as boot reads it.
-pub struct Media<'a>(pub &'a Disk);
+pub(crate) struct Media<'a>(pub &'a Disk);
 
 impl BootMedia for Media<'_> {
     fn sync(&self) -> io::Result<()> {

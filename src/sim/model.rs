@@ -16,7 +16,7 @@ use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 use crate::failure::{Failure, violation};
 
 /// The special `owner` value that marks a container (parity ZN-12).
-pub const CONTAINER_OWNER: i64 = i64::MIN;
+pub(crate) const CONTAINER_OWNER: i64 = i64::MIN;
 /// High byte of a TTL node's `owner` (parity ZN-13).
 const TTL_BYTE: u64 = 0xff;
 
@@ -100,10 +100,10 @@ pub struct CommittedTxn {
     pub triggers: Vec<Trigger>,
 }
 
-pub const CONFIG: &str = "/zookeeper/config";
+pub(crate) const CONFIG: &str = "/zookeeper/config";
 
 /// Makes a stat comparable between servers. Clears the mtime of `/zookeeper/config`, which each server sets by itself.
-pub fn comparable_stat(path: &str, stat: Stat) -> Stat {
+pub(crate) fn comparable_stat(path: &str, stat: Stat) -> Stat {
     Stat { mtime: if path == CONFIG { WallMs(0) } else { stat.mtime }, ..stat }
 }
 
@@ -519,12 +519,12 @@ impl Model {
 }
 
 /// Whether `zxid` may follow `last` directly: it is the next number, or the first of a later epoch.
-pub fn follows(last: i64, zxid: i64) -> bool {
+pub(crate) fn follows(last: i64, zxid: i64) -> bool {
     zxid == last + 1 || (zxid >> 32 > last >> 32 && zxid as u32 == 1)
 }
 
 /// The digest of a new tree (spec: disk formats 5).
-pub const FRESH_DIGEST: i64 = 1_371_985_504;
+pub(crate) const FRESH_DIGEST: i64 = 1_371_985_504;
 
 /// The last entry at or before `zxid`.
 fn at<T>(versions: &Versions<T>, zxid: i64) -> Option<&T> {
@@ -533,12 +533,12 @@ fn at<T>(versions: &Versions<T>, zxid: i64) -> Option<&T> {
 }
 
 /// Versions skip -1, which means "do not check" (parity ZN-05).
-pub fn next_version(version: i32) -> i32 {
+pub(crate) fn next_version(version: i32) -> i32 {
     if version == -2 { 0 } else { version.wrapping_add(1) }
 }
 
 /// The parent's path and the name; `None` for "/" and for a path that is not absolute.
-pub fn split(path: &str) -> Option<(&str, &str)> {
+pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
     let slash = path.rfind('/')?;
     let (parent, name) = (&path[..slash], &path[slash + 1..]);
     (path != "/").then_some((if parent.is_empty() { "/" } else { parent }, name))

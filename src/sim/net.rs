@@ -7,10 +7,10 @@ use super::client_checker::ClientChecker;
 use super::rng::Rng;
 
 /// How many unread bytes a receiver's socket can have before the sender must wait.
-pub const WINDOW_BYTES: usize = 16 * 1024;
+pub(crate) const WINDOW_BYTES: usize = 16 * 1024;
 
 /// A connection with both its ends.
-pub struct Link {
+pub(crate) struct Link {
     /// The client; `None` if the bytes come from no client (garbage, four-letter words).
     pub client: Option<usize>,
     /// Checks the server's output before it is sent.
@@ -43,7 +43,7 @@ pub struct Link {
 }
 
 impl Link {
-    pub fn new(client: Option<usize>, checker: ClientChecker) -> Link {
+    pub(crate) fn new(client: Option<usize>, checker: ClientChecker) -> Link {
         Link {
             client,
             checker,
@@ -64,7 +64,7 @@ impl Link {
     }
 
     /// Removes and returns the output that can be sent now: bytes that have been checked and fit the client's window.
-    pub fn take(&mut self, output: &mut Vec<u8>) -> Vec<u8> {
+    pub(crate) fn take(&mut self, output: &mut Vec<u8>) -> Vec<u8> {
         let sendable_bytes = WINDOW_BYTES.saturating_sub(self.unread).min(self.checker.checked_bytes).min(output.len());
         self.checker.checked_bytes -= sendable_bytes;
         self.unread += sendable_bytes;
@@ -72,19 +72,19 @@ impl Link {
     }
 
     /// When bytes that are sent now arrive, in microseconds.
-    pub fn arrive_at_server(&mut self, now: u64, rng: &mut Rng, typical: u64) -> u64 {
+    pub(crate) fn arrive_at_server(&mut self, now: u64, rng: &mut Rng, typical: u64) -> u64 {
         self.arrives_at_server = (now + rng.latency(typical)).max(self.arrives_at_server);
         self.arrives_at_server
     }
 
-    pub fn arrive_at_client(&mut self, now: u64, rng: &mut Rng, typical: u64) -> u64 {
+    pub(crate) fn arrive_at_client(&mut self, now: u64, rng: &mut Rng, typical: u64) -> u64 {
         self.arrives_at_client = (now + rng.latency(typical)).max(self.arrives_at_client);
         self.arrives_at_client
     }
 }
 
 /// Splits a stream of bytes at random places: mostly not at all, sometimes into many pieces.
-pub fn pieces(bytes: &[u8], rng: &mut Rng) -> Vec<Vec<u8>> {
+pub(crate) fn pieces(bytes: &[u8], rng: &mut Rng) -> Vec<Vec<u8>> {
     if bytes.len() < 2 || rng.chance(800) {
         return vec![bytes.to_vec()];
     }

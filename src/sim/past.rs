@@ -22,7 +22,7 @@ use crate::failure::Failure;
 use crate::model::{CommittedTxn, Model, Node};
 use crate::rng::Rng;
 
-pub struct HistoryChecker<'a> {
+pub(crate) struct HistoryChecker<'a> {
     /// The history under test.
     pub source: Source<'a>,
     /// The last zxid that the server considers committed.
@@ -89,7 +89,7 @@ fn znode(path: &str, node: &Node) -> Znode {
 
 impl HistoryChecker<'_> {
     /// Checks one random list of changes and one random past subtree.
-    pub fn check_random_queries(&self, rng: &mut Rng, summary: &mut Summary) -> Result<(), Failure> {
+    pub(crate) fn check_random_queries(&self, rng: &mut Rng, summary: &mut Summary) -> Result<(), Failure> {
         let all = std::iter::successors(self.model.step_after(0), |step| self.model.step_after(step.header.zxid.0));
         let committed_txns = Vec::from_iter(all.take_while(|step| step.header.zxid.0 <= self.through));
         let rows = Vec::from_iter(committed_txns.iter().flat_map(|step| rows_of(step)));

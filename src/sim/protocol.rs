@@ -8,7 +8,7 @@ use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
 /// A request without its xid.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Op {
+pub(crate) enum Op {
     /// `code` is 1 (create), 15 (create2), 19 (createContainer) or 21 (createTTL). `ttl` is sent only with 21. `acl:
     /// None` is a null vector.
     Create {
@@ -123,7 +123,7 @@ pub enum Op {
 }
 
 impl Op {
-    pub fn code(&self) -> i32 {
+    pub(crate) fn code(&self) -> i32 {
         match self {
             Op::Create { code, .. } | Op::Broken { code, .. } | Op::Unknown { code } => *code,
             Op::Keeper(code, _) => *code,
@@ -158,7 +158,7 @@ impl Op {
     /// Whether the operation must cause a transaction.
     ///
     /// A multi gets its zxid before it is decoded, so also an incomplete one causes a transaction: an error.
-    pub fn is_write(&self) -> bool {
+    pub(crate) fn is_write(&self) -> bool {
         matches!(
             self,
             Op::Broken { code: 14, .. }
@@ -256,7 +256,7 @@ impl Op {
     }
 
     /// The whole frame.
-    pub fn frame(&self, xid: i32) -> Vec<u8> {
+    pub(crate) fn frame(&self, xid: i32) -> Vec<u8> {
         let mut payload = Vec::new();
         let mut w = Writer(&mut payload);
         w.i32(xid);
@@ -274,7 +274,7 @@ fn put_acl(w: &mut Writer<'_>, acl: Option<&[Acl]>) {
 }
 
 /// `payload` with its length in front.
-pub fn framed(payload: &[u8]) -> Vec<u8> {
+pub(crate) fn framed(payload: &[u8]) -> Vec<u8> {
     let mut frame = (payload.len() as i32).to_be_bytes().to_vec();
     frame.extend_from_slice(payload);
     frame
@@ -282,7 +282,7 @@ pub fn framed(payload: &[u8]) -> Vec<u8> {
 
 /// The handshake. ZK: ConnectRequest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectRequest {
+pub(crate) struct ConnectRequest {
     pub last_zxid_seen: i64,
     pub timeout_ms: i32,
     pub session: i64,
@@ -292,7 +292,7 @@ pub struct ConnectRequest {
 }
 
 impl ConnectRequest {
-    pub fn frame(&self) -> Vec<u8> {
+    pub(crate) fn frame(&self) -> Vec<u8> {
         let mut payload = Vec::new();
         let mut w = Writer(&mut payload);
         w.i32(0);
@@ -309,14 +309,14 @@ impl ConnectRequest {
 
 /// The handshake's answer. ZK: ConnectResponse.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectResponse {
+pub(crate) struct ConnectResponse {
     pub timeout_ms: i32,
     pub session: i64,
     pub password: [u8; 16],
 }
 
 impl ConnectResponse {
-    pub fn decode(payload: &[u8], old: bool) -> Result<ConnectResponse, Malformed> {
+    pub(crate) fn decode(payload: &[u8], old: bool) -> Result<ConnectResponse, Malformed> {
         let mut r = Reader::new(payload);
         if r.i32()? != 0 {
             return Err(Malformed("protocol version"));
@@ -335,7 +335,7 @@ impl ConnectResponse {
 }
 
 /// The password of a session (parity SE-04, SE-05): Java's `Random`, seeded with the id.
-pub fn password(session: i64) -> [u8; 16] {
+pub(crate) fn password(session: i64) -> [u8; 16] {
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
     const MASK: u64 = (1 << 48) - 1;
     // 0xB3415C00 is ZooKeeper's fixed secret. The other constants are those of `java.util.Random`.
@@ -350,7 +350,7 @@ pub fn password(session: i64) -> [u8; 16] {
 
 /// The header of a reply or watch event, and the bytes behind it.
 #[derive(Clone, Debug)]
-pub struct Reply<'a> {
+pub(crate) struct Reply<'a> {
     pub xid: i32,
     pub zxid: i64,
     pub error: i32,
@@ -358,13 +358,13 @@ pub struct Reply<'a> {
 }
 
 impl<'a> Reply<'a> {
-    pub fn decode(payload: &'a [u8]) -> Result<Reply<'a>, Malformed> {
+    pub(crate) fn decode(payload: &'a [u8]) -> Result<Reply<'a>, Malformed> {
         let mut r = Reader::new(payload);
         Ok(Reply { xid: r.i32()?, zxid: r.i64()?, error: r.i32()?, body: r })
     }
 
     /// Decodes a watch event.
-    pub fn event(&self) -> Result<Event, Malformed> {
+    pub(crate) fn event(&self) -> Result<Event, Malformed> {
         let mut r = self.body.clone();
         let (kind, state) = (r.i32()?, r.i32()?);
         let path = r.string()?.into_owned();
@@ -378,19 +378,19 @@ impl<'a> Reply<'a> {
 
 /// A watch event. `kind` is one of the `NODE_*` constants (parity WA-01).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub(crate) struct Event {
     pub kind: i32,
     pub path: String,
 }
 
-pub const NODE_CREATED: i32 = 1;
-pub const NODE_DELETED: i32 = 2;
-pub const NODE_DATA_CHANGED: i32 = 3;
-pub const NODE_CHILDREN_CHANGED: i32 = 4;
+pub(crate) const NODE_CREATED: i32 = 1;
+pub(crate) const NODE_DELETED: i32 = 2;
+pub(crate) const NODE_DATA_CHANGED: i32 = 3;
+pub(crate) const NODE_CHILDREN_CHANGED: i32 = 4;
 
 /// One result in the reply to a multi or multiRead.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Slot {
+pub(crate) enum Slot {
     Path(String),
     PathStat(String, Stat),
     Stat(Stat),
@@ -402,7 +402,7 @@ pub enum Slot {
 }
 
 /// The results in the reply to a multi or multiRead.
-pub fn slots(r: &mut Reader<'_>) -> Result<Vec<Slot>, Malformed> {
+pub(crate) fn slots(r: &mut Reader<'_>) -> Result<Vec<Slot>, Malformed> {
     let mut slots = Vec::new();
     loop {
         let (kind, done, error) = (r.i32()?, r.bool()?, r.i32()?);

@@ -14,7 +14,7 @@ use super::model::{Model, Node};
 use super::protocol::Op;
 use super::rng::Rng;
 
-pub const QUOTA_EXCEEDED: i32 = -125;
+pub(crate) const QUOTA_EXCEEDED: i32 = -125;
 
 /// A limited path, and its znodes below /zookeeper/quota.
 struct Quota {
@@ -53,7 +53,7 @@ fn quota_of(path: &str) -> Option<&'static Quota> {
 }
 
 /// The usage node that a change at `path` may rewrite.
-pub fn usage_node(path: &str) -> Option<&'static str> {
+pub(crate) fn usage_node(path: &str) -> Option<&'static str> {
     quota_of(path).map(|quota| quota.usage)
 }
 
@@ -112,7 +112,7 @@ const UNKNOWN_KEYS: &str = "x=1;yy=;x=-7;";
 const MALFORMED: &str = "count=many";
 
 /// A random request that creates, changes or deletes a quota.
-pub fn ask(rng: &mut Rng) -> Op {
+pub(crate) fn ask(rng: &mut Rng) -> Op {
     let quota = rng.pick(&QUOTAS);
     let create = |path: &str, data: Vec<u8>| Op::Create {
         code: 1,

@@ -17,7 +17,7 @@ use super::write_model::{NO_AUTH, NO_NODE, permits, valid};
 use crate::failure::{Failure, violation};
 
 /// The client that reads, and the zxid of its reply.
-pub struct Viewer<'a> {
+pub(crate) struct Viewer<'a> {
     pub model: &'a Model,
     pub zxid: i64,
     pub ids: &'a [Id],
@@ -39,7 +39,7 @@ fn check_eq<T: PartialEq + std::fmt::Debug>(actual: &T, expected: &T) -> Result<
 }
 
 /// Checks the reply to a read.
-pub fn check(viewer: &Viewer<'_>, op: &Op, reply: &mut Reply<'_>) -> Result<(), Failure> {
+pub(crate) fn check(viewer: &Viewer<'_>, op: &Op, reply: &mut Reply<'_>) -> Result<(), Failure> {
     let perms = if matches!(op, Op::GetAcl { .. }) { Perms::READ | Perms::ADMIN } else { Perms::READ };
     // -8 is BadArguments. `refuses_read` applies the server's access rules, and `readable` the znode's ACL.
     let node = match op {
@@ -192,7 +192,7 @@ fn shown_acl(node: &Node, ids: &[Id], rules_grant_admin: bool) -> Vec<Acl> {
 }
 
 /// Sets the watch of a read. Only a successful read sets one, or an exists on a missing znode (parity WA-11, WA-12).
-pub fn arm(watches: &mut Watches, op: &Op, error: i32) {
+pub(crate) fn arm(watches: &mut Watches, op: &Op, error: i32) {
     match op {
         Op::GetData { path, watch: true } if error == 0 => watches.arm(path, Table::Data, Mode::Standard),
         Op::GetChildren { path, watch: true, .. } if error == 0 => watches.arm(path, Table::Child, Mode::Standard),
@@ -204,7 +204,7 @@ pub fn arm(watches: &mut Watches, op: &Op, error: i32) {
 }
 
 /// Checks the reply to a write against its own transaction.
-pub fn check_written(model: &Model, step: &CommittedTxn, op: &Op, reply: &mut Reply<'_>) -> Result<(), Failure> {
+pub(crate) fn check_written(model: &Model, step: &CommittedTxn, op: &Op, reply: &mut Reply<'_>) -> Result<(), Failure> {
     let zxid = step.header.zxid.0;
     let stat_of = |path: &str| model.node_at(path, zxid).map(|node| node.stat()).unwrap_or_default();
     if let Txn::Error { code } = step.txn {

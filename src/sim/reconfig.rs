@@ -21,12 +21,12 @@ fn lines(text: &str) -> BTreeMap<usize, &str> {
 }
 
 /// The participants as a bit set. Bit 0 is server 1.
-pub fn voters(text: &str) -> u64 {
+pub(crate) fn voters(text: &str) -> u64 {
     lines(text).iter().filter(|(_, line)| line.contains(":participant")).fold(0, |all, (id, _)| all | 1 << (id - 1))
 }
 
 /// Checks the transaction that a `reconfig` has become.
-pub fn check(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<(), Failure> {
+pub(crate) fn check(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<(), Failure> {
     let (Op::Reconfig { joining, leaving, members, version }, Some(node)) = (op, model.node(CONFIG)) else {
         return Err("there is no list of servers".into());
     };

@@ -12,7 +12,7 @@ const DATA: u8 = 0x17;
 
 /// Both ends of a connection.
 #[derive(Default)]
-pub struct TlsModel {
+pub(crate) struct TlsModel {
     server: TlsEnd,
     client: TlsEnd,
     /// The bytes that the client will send after the server's hello. `None`: it has not sent its own hello yet.
@@ -61,7 +61,7 @@ fn seal(plain: &[u8]) -> Vec<u8> {
 
 impl TlsModel {
     /// The bytes that the client sends for this plain text.
-    pub fn client_sends(&mut self, plain: &[u8]) -> Vec<u8> {
+    pub(crate) fn client_sends(&mut self, plain: &[u8]) -> Vec<u8> {
         match &mut self.waiting {
             _ if self.client.is_open => seal(plain),
             Some(waiting) => {
@@ -76,7 +76,7 @@ impl TlsModel {
     }
 
     /// Returns the plain text that the client receives, and the waiting plain text that it can send now.
-    pub fn client_receives(&mut self, bytes: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    pub(crate) fn client_receives(&mut self, bytes: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let was_open = self.client.is_open;
         let plain = self.client.open(bytes);
         let waited = if self.client.is_open && !was_open { self.waiting.take() } else { None };
@@ -84,12 +84,12 @@ impl TlsModel {
     }
 
     /// Whether the server has received the client's hello.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.server.is_open
     }
 
     /// Returns the plain text that the server receives. A hello is answered with the server's own.
-    pub fn server_receives(&mut self, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn server_receives(&mut self, bytes: &[u8]) -> Vec<u8> {
         let was_open = self.server.is_open;
         let plain = self.server.open(bytes);
         if self.server.is_open && !was_open {
@@ -99,7 +99,7 @@ impl TlsModel {
     }
 
     /// The bytes that the server may send now. Plaintext stays in `output` until all its records have been sent.
-    pub fn server_sends(&mut self, link: &mut Link, output: &mut Vec<u8>) -> Vec<u8> {
+    pub(crate) fn server_sends(&mut self, link: &mut Link, output: &mut Vec<u8>) -> Vec<u8> {
         if self.unsent_records.is_empty() {
             self.unsent_plain_bytes = link.checker.checked_bytes.min(output.len());
             self.unsent_records = seal(&output[..self.unsent_plain_bytes]);

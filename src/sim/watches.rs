@@ -14,13 +14,13 @@ use super::write_model::{permits, valid};
 
 /// As in ZooKeeper, watches on a znode and watches on its children are kept separately.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Table {
+pub(crate) enum Table {
     Data,
     Child,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// A one-shot watch.
     Standard,
     Persistent,
@@ -29,18 +29,18 @@ pub enum Mode {
 
 /// The watches of one connection.
 #[derive(Clone, Debug, Default)]
-pub struct Watches {
+pub(crate) struct Watches {
     set: BTreeSet<(String, Table, Mode)>,
 }
 
 impl Watches {
     /// Sets a watch. The path "" is the root, as for every read.
-    pub fn arm(&mut self, path: &str, table: Table, mode: Mode) {
+    pub(crate) fn arm(&mut self, path: &str, table: Table, mode: Mode) {
         self.set.insert((key(path).to_string(), table, mode));
     }
 
     /// Sets a watch of addWatch or of the persistent lists of setWatches2.
-    pub fn add(&mut self, path: &str, mode: Mode) {
+    pub(crate) fn add(&mut self, path: &str, mode: Mode) {
         if mode == Mode::Recursive {
             self.arm(path, Table::Data, Mode::Recursive);
         } else {
@@ -67,11 +67,11 @@ impl Watches {
         self.set.iter().filter(|(at, table, mode)| at == key(path) && means(*table, *mode)).cloned().collect()
     }
 
-    pub fn any_of_kind(&self, path: &str, kind: i32) -> bool {
+    pub(crate) fn any_of_kind(&self, path: &str, kind: i32) -> bool {
         !self.of_kind(path, kind).is_empty()
     }
 
-    pub fn remove(&mut self, path: &str, kind: i32) -> bool {
+    pub(crate) fn remove(&mut self, path: &str, kind: i32) -> bool {
         let gone = self.of_kind(path, kind);
         gone.iter().for_each(|watch| {
             self.set.remove(watch);
@@ -81,7 +81,7 @@ impl Watches {
 
     /// The events of the connection for one change. A watch that triggers once is removed even if the client lacks the
     /// READ permission (WA-35).
-    pub fn fire(&mut self, trigger: &Trigger, ids: &[Id], rules: &RuleSet) -> Vec<Event> {
+    pub(crate) fn fire(&mut self, trigger: &Trigger, ids: &[Id], rules: &RuleSet) -> Vec<Event> {
         let mut events = Vec::new();
         let mut emit = |matched: bool, acl: &[Acl], kind: i32, path: &str| {
             if matched && permits(acl, ids, Perms::READ) && rules.grants(ids, Perms::READ, path) {
@@ -125,7 +125,7 @@ impl Watches {
     /// - If the znode's ACL forbids reading, its event is left out.
     /// - If the server's access rules forbid reading the path, there is no event either. The watch is then set even if
     ///   the znode has changed.
-    pub fn set(
+    pub(crate) fn set(
         &mut self,
         lists: &[Vec<String>; 5],
         relative: i64,

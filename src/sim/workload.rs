@@ -39,7 +39,7 @@ const BREAKABLE: [i32; 20] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 14, 15, 17, 18, 19,
 const UNKNOWN: [i32; 6] = [0, 10, 13, 23, 99, 1000];
 
 /// The next request of a client.
-pub fn next(rng: &mut Rng, model: &Model) -> Op {
+pub(crate) fn next(rng: &mut Rng, model: &Model) -> Op {
     // Lets the scripted scenarios assert that they use no random requests.
     _ = mark("the workload is drawn");
     if model.quotas && rng.chance(40) {
@@ -93,7 +93,7 @@ pub fn next(rng: &mut Rng, model: &Model) -> Op {
 }
 
 /// An auth with one of the known identities, for linearizable reads, or with an unknown scheme.
-pub fn auth(rng: &mut Rng) -> Op {
+pub(crate) fn auth(rng: &mut Rng) -> Op {
     _ = mark("the workload is drawn");
     match rng.below(20) {
         0 => Op::Auth { scheme: "nonesuch", credential: b"x" },
@@ -104,7 +104,7 @@ pub fn auth(rng: &mut Rng) -> Op {
 }
 
 /// Whether the server closes the connection after its reply to this request.
-pub fn ends_connection(op: &Op) -> bool {
+pub(crate) fn ends_connection(op: &Op) -> bool {
     matches!(op, Op::Unknown { .. } | Op::Auth { scheme: "nonesuch", .. })
 }
 
@@ -200,7 +200,7 @@ fn target(rng: &mut Rng, model: &Model) -> String {
 }
 
 /// A path: mostly of a znode that exists, or could exist.
-pub fn path(rng: &mut Rng, model: &Model) -> String {
+pub(crate) fn path(rng: &mut Rng, model: &Model) -> String {
     let path = any_path(rng, model);
     // With `leader_versions_config`, the first leader changes `/zookeeper/config` without a transaction. The model
     // cannot predict the result, so avoid that znode.

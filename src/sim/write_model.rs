@@ -14,18 +14,24 @@ use super::model::{Model, Node, next_version};
 use super::protocol::Op;
 use super::quotas::{QUOTA_EXCEEDED, usage_node};
 
-pub const NO_NODE: i32 = -101;
-pub const NO_AUTH: i32 = -102;
-pub const NODE_EXISTS: i32 = -110;
-pub const NOT_EMPTY: i32 = -111;
-pub const BAD_ARGUMENTS: i32 = -8;
-pub const MARSHALLING_ERROR: i32 = -5;
-pub const UNIMPLEMENTED: i32 = -6;
-pub const NO_WATCHER: i32 = -121;
+pub(crate) const NO_NODE: i32 = -101;
+pub(crate) const NO_AUTH: i32 = -102;
+pub(crate) const NODE_EXISTS: i32 = -110;
+pub(crate) const NOT_EMPTY: i32 = -111;
+pub(crate) const BAD_ARGUMENTS: i32 = -8;
+pub(crate) const MARSHALLING_ERROR: i32 = -5;
+pub(crate) const UNIMPLEMENTED: i32 = -6;
+pub(crate) const NO_WATCHER: i32 = -121;
 
 /// The transaction that `op` must cause, including errors. `None` if `op` is not a write. `extended` enables TTL
 /// znodes.
-pub fn expected(model: &mut Model, header: &TxnHeader, op: &Op, ids: &[Id], extended: bool) -> Option<Txn<'static>> {
+pub(crate) fn expected(
+    model: &mut Model,
+    header: &TxnHeader,
+    op: &Op,
+    ids: &[Id],
+    extended: bool,
+) -> Option<Txn<'static>> {
     let fail = |code| Txn::Error { code };
     Some(match op {
         Op::Multi(ops) => multi(model, header, ops, ids, extended),
@@ -44,7 +50,7 @@ pub fn expected(model: &mut Model, header: &TxnHeader, op: &Op, ids: &[Id], exte
 }
 
 /// The no-op that is logged if a ClickHouse Keeper write changes nothing, and at the end of a recursive removal.
-pub const NOTHING: Txn<'static> = Txn::Check { path: Cow::Borrowed("/"), version: 0 };
+pub(crate) const NOTHING: Txn<'static> = Txn::Check { path: Cow::Borrowed("/"), version: 0 };
 
 /// ClickHouse Keeper's checkNotExists (501), createIfNotExists (502), removeRecursive (503) and tryRemove (505).
 ///
@@ -266,7 +272,7 @@ fn parent_of(path: &str) -> Option<&str> {
 }
 
 /// Whether the path is valid. All paths here are ASCII, so only their form and control characters matter.
-pub fn valid(path: &str) -> bool {
+pub(crate) fn valid(path: &str) -> bool {
     path == "/"
         || (path.starts_with('/')
             && path[1..].split('/').all(|name| !name.is_empty() && name != "." && name != "..")
@@ -275,7 +281,7 @@ pub fn valid(path: &str) -> bool {
 
 /// Whether one of `ids` has one of `perms` (parity A-02). Addresses are compared as a whole, because the workload uses
 /// no networks.
-pub fn permits(acl: &[Acl], ids: &[Id], perms: i32) -> bool {
+pub(crate) fn permits(acl: &[Acl], ids: &[Id], perms: i32) -> bool {
     let anyone = |entry: &Acl| &*entry.id.scheme == "world" && &*entry.id.id == "anyone";
     ids.iter().any(|id| &*id.scheme == "super")
         || acl.iter().any(|entry| entry.perms & perms != 0 && (anyone(entry) || ids.contains(&entry.id)))

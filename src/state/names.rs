@@ -15,7 +15,7 @@ use std::hint::black_box;
 use ringkeeper_wire::base::{HashSecret, KeyedHash};
 
 /// No slot.
-pub const NIL: u32 = u32::MAX;
+pub(crate) const NIL: u32 = u32::MAX;
 
 /// The number of tables. The low bits of a hash select the table.
 const TABLE_COUNT: usize = 256;
@@ -167,18 +167,18 @@ impl std::fmt::Debug for Names {
 }
 
 impl Names {
-    pub fn new(secret: HashSecret) -> Names {
+    pub(crate) fn new(secret: HashSecret) -> Names {
         Names { hash: KeyedHash::new(secret), tables: Box::new(std::array::from_fn(|_| Table::default())) }
     }
 
     #[inline]
-    pub fn hash(&self, path: &[u8]) -> PathHash {
+    pub(crate) fn hash(&self, path: &[u8]) -> PathHash {
         PathHash(self.hash.of_bytes(path))
     }
 
     /// The slots whose paths may have this hash.
     #[inline]
-    pub fn candidates(&self, hash: PathHash) -> impl Iterator<Item = u32> {
+    pub(crate) fn candidates(&self, hash: PathHash) -> impl Iterator<Item = u32> {
         self.tables[hash.table_index()].candidates(hash)
     }
 
@@ -186,7 +186,7 @@ impl Names {
     /// paths. Each table is sized and filled before the next, so the writes stay in the CPU cache.
     ///
     /// On a duplicate path, returns its slot as the error.
-    pub fn fill<'a>(
+    pub(crate) fn fill<'a>(
         &mut self,
         path_of: impl Fn(u32) -> &'a [u8],
         hashes: &[PathHash],
@@ -210,13 +210,13 @@ impl Names {
     }
 
     /// Memory taken, in bytes.
-    pub fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         self.tables.iter().map(|table| size_of_val(table) + table.cells.capacity() * size_of::<Entry>()).sum()
     }
 
     /// Loads the home of this hash into the CPU cache, with the next few entries, which [`Names::insert`] may move.
     #[inline]
-    pub fn prefetch(&self, hash: PathHash) {
+    pub(crate) fn prefetch(&self, hash: PathHash) {
         let table = &self.tables[hash.table_index()];
         if let Some([first, .., last]) = table.cells.get(table.home(hash.entry(0))..).and_then(<[_]>::first_chunk::<6>)
         {
@@ -226,23 +226,23 @@ impl Names {
 
     /// The first slot whose path may have this hash. No znode is read for it.
     #[inline]
-    pub fn guess(&self, hash: PathHash) -> Option<u32> {
+    pub(crate) fn guess(&self, hash: PathHash) -> Option<u32> {
         self.candidates(hash).next()
     }
 
     /// Adds the path of `slot`, which must be new.
     #[inline]
-    pub fn insert(&mut self, hash: PathHash, slot: u32) {
+    pub(crate) fn insert(&mut self, hash: PathHash, slot: u32) {
         self.tables[hash.table_index()].insert(hash.entry(slot));
     }
 
     /// Reserves capacity for `additional` paths, so that few tables resize while they are inserted.
-    pub fn reserve(&mut self, additional: usize) {
+    pub(crate) fn reserve(&mut self, additional: usize) {
         self.tables.iter_mut().for_each(|table| table.reserve(additional.div_ceil(TABLE_COUNT)));
     }
 
     /// Shrinks the tables that have more spare capacity than normal growth would give them.
-    pub fn trim(&mut self) {
+    pub(crate) fn trim(&mut self) {
         for table in self.tables.iter_mut() {
             // Applied twice: once for the load factor, and once for a growth step, which also adds a quarter.
             let home_count = Table::homes_for(Table::homes_for(table.len as usize));
@@ -252,7 +252,7 @@ impl Names {
         }
     }
 
-    pub fn remove(&mut self, hash: PathHash, slot: u32) {
+    pub(crate) fn remove(&mut self, hash: PathHash, slot: u32) {
         self.tables[hash.table_index()].remove(hash.entry(slot));
     }
 }

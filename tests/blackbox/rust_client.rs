@@ -1,5 +1,6 @@
 //! `ringkeeper::client` against a real server: listeners, chroots, the choice of a server, and the example of a lock.
 
+#[allow(unreachable_pub, reason = "users copy the example into their own crates")]
 #[path = "../../deploy/examples/lock.rs"]
 mod lock;
 

@@ -30,7 +30,7 @@ fn number(name: &str) -> Option<u64> {
 ///
 /// # Panics
 /// If a simulation run broke a promise. Each such run is reported at once, and the others go on.
-pub fn all(simulate: Simulate) -> (u64, Summary) {
+pub(crate) fn all(simulate: Simulate) -> (u64, Summary) {
     let count = number("RINGKEEPER_SEEDS").unwrap_or(if tier::is_second() { 200 } else { 4 });
     let first = number("RINGKEEPER_FIRST").unwrap_or(1);
     let next = AtomicU64::new(first);
@@ -77,7 +77,7 @@ pub fn all(simulate: Simulate) -> (u64, Summary) {
 
 /// Repeats the simulation run of `RINGKEEPER_SEED`, or else of the first seed, and prints how it ended. `RUST_LOG`
 /// shows what the servers say.
-pub fn replay(simulate: Simulate) {
+pub(crate) fn replay(simulate: Simulate) {
     let asked = number("RINGKEEPER_SEED");
     if asked.is_some() {
         let shown: Targets = std::env::var("RUST_LOG").unwrap_or_default().parse().expect("RUST_LOG is a filter");
@@ -91,7 +91,7 @@ pub fn replay(simulate: Simulate) {
 }
 
 /// Checks that the same seed gives the same result.
-pub fn are_repeatable(simulate: Simulate) {
+pub(crate) fn are_repeatable(simulate: Simulate) {
     for seed in 1..=tier::cases(3) {
         let results = [(); 2].map(|()| simulate(seed, None).map_err(|violation| violation.what));
         assert_eq!(results[0], results[1]);
@@ -100,7 +100,7 @@ pub fn are_repeatable(simulate: Simulate) {
 
 /// Checks that the sabotage breaks one of the invariants `by` within 500 seeds. A simulation run that another check
 /// ends first does not show that these invariants are checked.
-pub fn notice(simulate: Simulate, sabotage: Sabotage, by: &[u8]) {
+pub(crate) fn notice(simulate: Simulate, sabotage: Sabotage, by: &[u8]) {
     let mut others = Vec::new();
     for violation in (1..=500).filter_map(|seed| simulate(seed, Some(sabotage)).err()) {
         if by.iter().any(|number| violation.invariants().contains(&Invariant(*number))) {
@@ -121,7 +121,7 @@ fn marks_in(path: &Path) -> BTreeSet<String> {
 }
 
 /// Checks that the drawn access rules expose a shard that does not apply them to writes, or to events.
-pub fn notice_ignored_access_rules(simulate: Simulate) {
+pub(crate) fn notice_ignored_access_rules(simulate: Simulate) {
     for (branch, invariant) in [("the access rules judge a write", 76), ("the access rules judge an event", 77)] {
         let mut seeds_with_rules = (3..200).step_by(7);
         let violation = seeds_with_rules.find_map(|seed| marks::record(Some(branch), || simulate(seed, None)).0.err());

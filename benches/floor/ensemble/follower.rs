@@ -8,7 +8,7 @@ use super::link::{Link, Message};
 use super::{Broadcast, Member};
 
 #[derive(Default)]
-pub struct Follower {
+pub(super) struct Follower {
     /// The number of the last batch that was forwarded.
     forwarded: u64,
     acknowledged: u64,

@@ -7,10 +7,10 @@ use std::io;
 use super::link::{Link, Message};
 use super::{Broadcast, Member};
 
-pub const FOLLOWERS: usize = 2;
+pub(super) const FOLLOWERS: usize = 2;
 
 #[derive(Default)]
-pub struct Leader {
+pub(super) struct Leader {
     proposed: u64,
     committed: u64,
     followers: [Progress; FOLLOWERS],

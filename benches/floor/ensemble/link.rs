@@ -19,7 +19,7 @@ const BACKLOG_BYTES_MAX: usize = 256 << 20;
 
 /// An acknowledgement or a commit also covers all earlier zxids.
 #[derive(Clone, Copy)]
-pub enum Message<'a> {
+pub(super) enum Message<'a> {
     /// A batch of writes from a follower's clients. Each follower numbers its batches from 1.
     Forward {
         number: u64,
@@ -85,7 +85,7 @@ impl<'a> Message<'a> {
 }
 
 #[derive(Default)]
-pub struct Link {
+pub(super) struct Link {
     /// `None` once the other member is gone. It cannot return, because there is no recovery.
     socket: Option<TcpStream>,
     /// The start of a message that has not arrived completely.
@@ -105,12 +105,12 @@ impl Link {
     }
 
     /// Waits until `count` followers have connected to `port`.
-    pub fn accept(port: u16, count: usize) -> io::Result<Vec<Link>> {
+    pub(super) fn accept(port: u16, count: usize) -> io::Result<Vec<Link>> {
         TcpListener::bind(("127.0.0.1", port))?.incoming().take(count).map(|socket| Link::new(socket?)).collect()
     }
 
     /// Connects to the leader, and waits for it if it does not listen yet.
-    pub fn connect(port: u16) -> io::Result<Link> {
+    pub(super) fn connect(port: u16) -> io::Result<Link> {
         loop {
             match TcpStream::connect(("127.0.0.1", port)) {
                 Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => std::thread::sleep(RETRY),
@@ -119,12 +119,16 @@ impl Link {
         }
     }
 
-    pub fn socket(&self) -> Option<&TcpStream> {
+    pub(super) fn socket(&self) -> Option<&TcpStream> {
         self.socket.as_ref()
     }
 
     /// Passes all available messages to `handle`. `ended` says that the other member has closed the connection.
-    pub fn receive(&mut self, ended: bool, mut handle: impl FnMut(Message<'_>) -> io::Result<()>) -> io::Result<()> {
+    pub(super) fn receive(
+        &mut self,
+        ended: bool,
+        mut handle: impl FnMut(Message<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
         while let Some(socket) = &self.socket {
             self.inbox.reserve(RECEIVE_BYTES);
             match recv(socket, spare_capacity(&mut self.inbox), RecvFlags::DONTWAIT) {
@@ -150,7 +154,7 @@ impl Link {
         Ok(())
     }
 
-    pub fn queue(&mut self, message: Message<'_>) {
+    pub(super) fn queue(&mut self, message: Message<'_>) {
         if self.outbox.len() - self.sent > BACKLOG_BYTES_MAX {
             self.close("it is too far behind");
         }
@@ -160,21 +164,21 @@ impl Link {
     }
 
     /// Notes that some client waits for the queued messages, so they should be sent before anything else.
-    pub fn hurry(&mut self) {
+    pub(super) fn hurry(&mut self) {
         self.awaited = true;
     }
 
-    pub fn is_awaited(&self) -> bool {
+    pub(super) fn is_awaited(&self) -> bool {
         self.awaited
     }
 
     /// Call when the send buffer has space.
-    pub fn note_room(&mut self) {
+    pub(super) fn note_room(&mut self) {
         self.full = false;
     }
 
     /// Sends as much of the queue as the socket takes.
-    pub fn flush(&mut self) {
+    pub(super) fn flush(&mut self) {
         self.awaited = false;
         let Some(socket) = &self.socket else { return };
         while !self.full && self.sent < self.outbox.len() {

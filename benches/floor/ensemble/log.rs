@@ -6,7 +6,7 @@ use std::os::fd::BorrowedFd;
 
 use super::super::disk::{Batch, Disk};
 
-pub struct Log {
+pub(super) struct Log {
     disk: Disk,
     /// The batch being collected.
     batch: Batch,
@@ -19,40 +19,40 @@ pub struct Log {
 }
 
 impl Log {
-    pub fn new(disk: Disk) -> Log {
+    pub(super) fn new(disk: Disk) -> Log {
         Log { disk, batch: Batch::new(), spare: Some(Batch::new()), appended: 0, departed: 0, durable: 0 }
     }
 
     /// An eventfd that becomes readable when `land` should be called.
-    pub fn bell(&self) -> BorrowedFd<'_> {
+    pub(super) fn bell(&self) -> BorrowedFd<'_> {
         self.disk.bell()
     }
 
-    pub fn append(&mut self, zxid: u64, writes: &[u8]) {
+    pub(super) fn append(&mut self, zxid: u64, writes: &[u8]) {
         self.batch.push(writes);
         self.appended = zxid;
     }
 
     /// The last zxid that is on disk.
-    pub fn durable(&self) -> u64 {
+    pub(super) fn durable(&self) -> u64 {
         self.durable
     }
 
-    pub fn is_writing(&self) -> bool {
+    pub(super) fn is_writing(&self) -> bool {
         self.spare.is_none()
     }
 
-    pub fn can_depart(&self) -> bool {
+    pub(super) fn can_depart(&self) -> bool {
         !self.batch.is_empty() && !self.is_writing()
     }
 
     /// Passes the collected batch to the disk thread, if it can depart.
-    pub fn hand_over(&mut self) -> io::Result<()> {
+    pub(super) fn hand_over(&mut self) -> io::Result<()> {
         self.depart().map_or(Ok(()), |batch| self.disk.hand_over(batch))
     }
 
     /// Writes the collected batch on the calling thread, if it can depart.
-    pub fn write(&mut self) -> io::Result<()> {
+    pub(super) fn write(&mut self) -> io::Result<()> {
         if let Some(batch) = self.depart() {
             self.spare = Some(self.disk.write(batch)?);
             self.durable = self.departed;
@@ -61,7 +61,7 @@ impl Log {
     }
 
     /// Takes note if the disk thread has finished its batch.
-    pub fn land(&mut self) -> io::Result<()> {
+    pub(super) fn land(&mut self) -> io::Result<()> {
         if let Some(batch) = self.disk.take()? {
             self.spare = Some(batch);
             self.durable = self.departed;

@@ -35,7 +35,7 @@ use waiters::Waiters;
 const LINKS: u64 = BELL - 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum Role {
+pub(super) enum Role {
     Leader,
     Follower,
 }
@@ -64,13 +64,13 @@ trait Broadcast {
 }
 
 /// A member that is connected to the other members, but does not serve yet.
-pub struct Joined {
+pub(super) struct Joined {
     role: Role,
     links: Vec<Link>,
 }
 
 /// Waits until the leader has both followers, or until a follower has reached the leader at `port`.
-pub fn join(role: Role, port: u16) -> io::Result<Joined> {
+pub(super) fn join(role: Role, port: u16) -> io::Result<Joined> {
     let links = match role {
         Role::Leader => Link::accept(port, leader::FOLLOWERS)?,
         Role::Follower => vec![Link::connect(port)?],
@@ -80,7 +80,7 @@ pub fn join(role: Role, port: u16) -> io::Result<Joined> {
 
 impl Joined {
     /// Runs the event loop until an error occurs.
-    pub fn serve(self, listener: TcpListener, disk: Disk, answers: &Answers, spin: Duration) -> io::Result<()> {
+    pub(super) fn serve(self, listener: TcpListener, disk: Disk, answers: &Answers, spin: Duration) -> io::Result<()> {
         // The real server's threads do the same. Otherwise it would beat the floor on a CPU with busy neighbours.
         ringkeeper_server::ask_for_short_slices();
         let member = Member {

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use super::super::clients::{Clients, Id};
 
 #[derive(Default)]
-pub struct Waiters {
+pub(super) struct Waiters {
     /// The clients with a write in the batch being collected.
     gathered: Vec<Id>,
     /// The clients with a write in a departed batch, each with that batch's number, oldest first.
@@ -17,12 +17,12 @@ pub struct Waiters {
 
 impl Waiters {
     /// Call once for each client with a write in the batch being collected.
-    pub fn add(&mut self, id: Id) {
+    pub(super) fn add(&mut self, id: Id) {
         self.gathered.push(id);
     }
 
     /// Call when the collected batch departs as `number`.
-    pub fn depart<L>(&mut self, number: u64, clients: &mut Clients<L>) {
+    pub(super) fn depart<L>(&mut self, number: u64, clients: &mut Clients<L>) {
         for id in self.gathered.drain(..) {
             if let Some(client) = clients.get(id) {
                 client.depart();
@@ -32,7 +32,7 @@ impl Waiters {
     }
 
     /// Releases the replies to the batches up to `number`, and adds their clients to `dirty`.
-    pub fn land<L>(&mut self, number: u64, clients: &mut Clients<L>, dirty: &mut Vec<Id>) {
+    pub(super) fn land<L>(&mut self, number: u64, clients: &mut Clients<L>, dirty: &mut Vec<Id>) {
         while let Some((_, id)) = self.departed.pop_front_if(|(batch, _)| *batch <= number) {
             if let Some(client) = clients.get(id) {
                 client.land();
@@ -42,7 +42,7 @@ impl Waiters {
     }
 
     /// Whether every client waits for the batch `number`, and for no other that has departed.
-    pub fn are_all_in<L>(&self, number: u64, clients: &Clients<L>) -> bool {
+    pub(super) fn are_all_in<L>(&self, number: u64, clients: &Clients<L>) -> bool {
         self.departed.len() == clients.open() && self.departed.iter().all(|(batch, _)| *batch == number)
     }
 }

@@ -29,28 +29,28 @@ fn jars() -> Result<Vec<PathBuf>, String> {
     Ok(jars)
 }
 
-pub fn require() -> Result<(), String> {
+pub(crate) fn require() -> Result<(), String> {
     if !machine::is_in_path("java") {
         return Err("Java is missing; install it with `apt-get install default-jre-headless` (Debian or Ubuntu)".into());
     }
     jars().map(drop)
 }
 
-pub fn class_path() -> Result<String, String> {
+pub(crate) fn class_path() -> Result<String, String> {
     // This directory has a logging configuration that logs only errors.
     let settings = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lib/java").to_owned();
     Ok(jars()?.iter().fold(settings, |path, jar| format!("{path}:{}", jar.display())))
 }
 
 /// The version that the running server reports in `srvr`.
-pub fn version(party: &Party) -> String {
+pub(crate) fn version(party: &Party) -> String {
     let said = party.servers[0].says("Zookeeper version");
     said.as_deref().and_then(|said| said.split(['-', ',']).next()).unwrap_or("of unknown version").to_owned()
 }
 
 /// Lets the JVMs also use the load generator's CPU while `prepare` runs, to save time. They have already chosen their
 /// garbage collector and thread counts for the server's CPU alone.
-pub fn on_both_processors<T>(
+pub(crate) fn on_both_processors<T>(
     options: &Options,
     party: &Party,
     prepare: impl FnOnce() -> Result<T, String>,
@@ -75,13 +75,13 @@ fn pin(party: &Party, cpus: &str) -> Result<(), String> {
 }
 
 /// A sample of the CPU seconds used by the JIT compiler threads, and by the JVMs in total.
-pub struct Jit {
+pub(crate) struct Jit {
     compilers: f64,
     all: f64,
 }
 
 impl Jit {
-    pub fn now(party: &Party) -> Jit {
+    pub(crate) fn now(party: &Party) -> Jit {
         let pids = party.pids();
         Jit { compilers: machine::thread_seconds(&pids, "CompilerThre"), all: machine::process_seconds(&pids) }
     }
@@ -92,13 +92,13 @@ impl Jit {
         (now.compilers - self.compilers).max(0.0) / (now.all - self.all)
     }
 
-    pub fn show(&self, party: &Party) -> String {
+    pub(crate) fn show(&self, party: &Party) -> String {
         format!("Apache's compilers took {:.0} % of its CPU time.", self.share(party) * 100.0)
     }
 }
 
 /// Runs `loads` in turn until the JIT is warm, or the time of `--warm-up` is over. Returns how long that took.
-pub fn warm_up(options: &Options, party: &Party, loads: &[String]) -> Result<Duration, String> {
+pub(crate) fn warm_up(options: &Options, party: &Party, loads: &[String]) -> Result<Duration, String> {
     let start = Instant::now();
     while start.elapsed() < options.warm_up(Kind::Apache) {
         let jit = Jit::now(party);

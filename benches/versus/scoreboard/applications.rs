@@ -57,11 +57,11 @@ fn measure(
     Ok(pairs)
 }
 
-pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
+pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
     print_table(options, "Applications", &LOADS, if options.quick { &[1] } else { &[1, 10] }, failures)
 }
 
-pub fn print_bulk(options: &Options, failures: &mut Failures) -> Result<(), String> {
+pub(super) fn print_bulk(options: &Options, failures: &mut Failures) -> Result<(), String> {
     print_table(options, "Bulk operations", &BULK_LOADS, &[1], failures)
 }
 

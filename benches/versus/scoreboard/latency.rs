@@ -35,7 +35,7 @@ impl Step {
     }
 }
 
-pub fn print(members: &mut Members, failures: &mut Failures) -> Result<(), String> {
+pub(super) fn print(members: &mut Members, failures: &mut Failures) -> Result<(), String> {
     let (options, keys) = (members.options, members.keys.clone());
     let (pace, jit) = (Pace::new(options, 3, 2), Jit::now(&members.parties[APACHE]));
     let closed = [

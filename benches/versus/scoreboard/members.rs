@@ -12,10 +12,10 @@ use crate::{machine, table};
 const VALUE_BYTES: usize = 64;
 
 /// Indexes into `Members::parties`.
-pub const APACHE: usize = 0;
-pub const OURS: usize = 1;
+pub(super) const APACHE: usize = 0;
+pub(super) const OURS: usize = 1;
 /// Three floors (`benches/floor`), which show the least cost of a replicated write.
-pub const FLOOR: usize = 2;
+pub(super) const FLOOR: usize = 2;
 
 const YCSB: [(&str, &str); 3] = [
     ("YCSB A, 50 % reads", "--zipfian --workload mixed --read-ratio 1"),
@@ -23,7 +23,7 @@ const YCSB: [(&str, &str); 3] = [
     ("YCSB C, reads", "--zipfian --workload read"),
 ];
 
-pub struct Members<'a, const PARTIES: usize = 3> {
+pub(super) struct Members<'a, const PARTIES: usize = 3> {
     pub options: &'a Options,
     pub parties: [Party; PARTIES],
     /// The generator's arguments that select the existing znodes.
@@ -32,12 +32,12 @@ pub struct Members<'a, const PARTIES: usize = 3> {
 
 impl<const PARTIES: usize> Members<'_, PARTIES> {
     /// Measures each load on both parties, in alternating rounds. A load is a title and the generator's arguments.
-    pub fn both(&mut self, loads: &[(&str, String)], pace: Pace, failures: &mut Failures) -> Vec<[Series; 2]> {
+    pub(super) fn both(&mut self, loads: &[(&str, String)], pace: Pace, failures: &mut Failures) -> Vec<[Series; 2]> {
         self.both_and(None, loads, pace, failures)
     }
 
     /// Like `both`, but `extra` also takes a turn in each round.
-    pub fn both_and(
+    pub(super) fn both_and(
         &mut self,
         extra: Option<&mut Series>,
         loads: &[(&str, String)],
@@ -90,7 +90,7 @@ fn start(options: &Options) -> Result<Members<'_>, String> {
     Ok(Members { options, parties: [theirs, ours, Party::start(options, Kind::FloorEpoll, &manner)?], keys })
 }
 
-pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
+pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
     let mut members = start(options)?;
     // Measure latency first, because the inserts leave the faster server with a larger tree.
     if options.board.has(Part::Latency) {

@@ -10,7 +10,7 @@
 //!     rounds     runs alternating rounds, and collects failures
 //!     apache     finds the jars of Apache 3.9, and warms up its JIT compiler
 
-pub mod apache;
+pub(crate) mod apache;
 mod applications;
 mod cores;
 mod latency;
@@ -29,7 +29,7 @@ use crate::{generator, machine};
 use rounds::Failures;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum Part {
+pub(crate) enum Part {
     /// Three members: tables, discovery, watches, a lock and 10:1, each at two sizes
     Applications,
     /// Three members: deleting a subtree in multis, and multiReads
@@ -55,7 +55,7 @@ pub enum Part {
 }
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct ScoreboardArgs {
+pub(crate) struct ScoreboardArgs {
     /// Parts to measure [default: all]
     #[arg(long, value_enum, value_delimiter = ',', requires = "scoreboard", value_name = "PART")]
     parts: Vec<Part>,
@@ -77,7 +77,7 @@ impl ScoreboardArgs {
 }
 
 /// Measures the selected parts, and prints each when it finishes. If a part fails, prints the error and continues.
-pub fn run(options: &Options) -> Result<(), String> {
+pub(crate) fn run(options: &Options) -> Result<(), String> {
     let board = &options.board;
     let has_members = board.has(Part::Ensemble) || board.has(Part::Latency);
     if !(1000..10_000_000).contains(&options.znodes) || board.large_znodes == Some(0) {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-pub use ringkeeper_bench::compare::rounds::RATE;
+pub(super) use ringkeeper_bench::compare::rounds::RATE;
 use ringkeeper_bench::compare::rounds::{Reports, alternating, median};
 
 use crate::generator::{self, Round};
@@ -11,39 +11,39 @@ use crate::party::Party;
 use crate::{machine, table};
 
 /// The parent of the benchmark's znodes.
-pub const ROOT: &str = "/scoreboard";
+pub(super) const ROOT: &str = "/scoreboard";
 /// How long to wait for ensembles to finish background work from the last round, such as a snapshot.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
 
 /// The failed measurements. They are printed with the results, and make the command fail.
 #[derive(Default)]
-pub struct Failures {
+pub(super) struct Failures {
     untold: Vec<String>,
     count: usize,
 }
 
 impl Failures {
-    pub fn add(&mut self, what: &str, why: &str) {
+    pub(super) fn add(&mut self, what: &str, why: &str) {
         eprintln!("versus: {what}: FAILED: {why}");
         self.untold.push(format!("**FAILED**, {what}: {why}\n"));
         self.count += 1;
     }
 
-    pub fn note<T>(&mut self, what: &str, outcome: Result<T, String>) -> Option<T> {
+    pub(super) fn note<T>(&mut self, what: &str, outcome: Result<T, String>) -> Option<T> {
         outcome.inspect_err(|why| self.add(what, why)).ok()
     }
 
-    pub fn print(&mut self) {
+    pub(super) fn print(&mut self) {
         self.untold.drain(..).for_each(|text| println!("{text}"));
     }
 
-    pub fn outcome(&self) -> Result<(), String> {
+    pub(super) fn outcome(&self) -> Result<(), String> {
         if self.count == 0 { Ok(()) } else { Err(format!("failed measurements: {}", self.count)) }
     }
 }
 
 /// One load on one party, with its rounds so far.
-pub struct Series {
+pub(super) struct Series {
     title: String,
     /// The index of the party.
     party: usize,
@@ -55,24 +55,24 @@ pub struct Series {
 }
 
 impl Series {
-    pub fn new(title: &str, party: usize, arguments: String) -> Series {
+    pub(super) fn new(title: &str, party: usize, arguments: String) -> Series {
         Series { title: title.into(), party, arguments, reports: Reports::default(), noise: Vec::new() }
     }
 
-    pub fn median(&self, figure: &str) -> Option<f64> {
+    pub(super) fn median(&self, figure: &str) -> Option<f64> {
         self.reports.median(figure)
     }
 
     /// Divides this series' figure by that of `other` in each round. Formats the median ratio, the range, and the marks
     /// of both series.
-    pub fn to(&self, options: &Options, other: &Series, figure: &str) -> Option<String> {
+    pub(super) fn to(&self, options: &Options, other: &Series, figure: &str) -> Option<String> {
         let ratio = show_ratios(self.reports.ratios_to(&other.reports, figure))?;
         let disturbed = self.is_disturbed(options) || other.is_disturbed(options);
         let marks = table::marks(disturbed, self.generator().max(other.generator()));
         Some(format!("{ratio}{marks}"))
     }
 
-    pub fn is_disturbed(&self, options: &Options) -> bool {
+    pub(super) fn is_disturbed(&self, options: &Options) -> bool {
         2 * self.noise.iter().filter(|noise| **noise > options.noise).count() > self.reports.0.len()
     }
 
@@ -81,13 +81,13 @@ impl Series {
     }
 
     /// The rate of a closed loop, with its marks.
-    pub fn rate(&self, options: &Options) -> String {
+    pub(super) fn rate(&self, options: &Options) -> String {
         super::cell(self.median(RATE), table::rate) + &table::marks(self.is_disturbed(options), self.generator())
     }
 }
 
 /// Selects the better of the floor's epoll and io_uring series: the higher rate, or the lower CPU time.
-pub fn better_floor<'a>(all: &'a [(Kind, Series)], figure: &str) -> Option<&'a Series> {
+pub(super) fn better_floor<'a>(all: &'a [(Kind, Series)], figure: &str) -> Option<&'a Series> {
     let floors = all.iter().filter(|(kind, _)| kind.is_floor());
     let sign = if figure == RATE { 1.0 } else { -1.0 };
     let scored = floors.filter_map(|(_, series)| Some((sign * series.median(figure)?, series)));
@@ -96,25 +96,25 @@ pub fn better_floor<'a>(all: &'a [(Kind, Series)], figure: &str) -> Option<&'a S
 
 /// The number and duration of rounds.
 #[derive(Clone, Copy)]
-pub struct Pace {
+pub(super) struct Pace {
     pub rounds: usize,
     pub seconds: u64,
 }
 
 impl Pace {
     /// Uses `rounds` and `seconds`, unless the command line overrides them.
-    pub fn new(options: &Options, rounds: usize, seconds: u64) -> Pace {
+    pub(super) fn new(options: &Options, rounds: usize, seconds: u64) -> Pace {
         let (rounds, seconds) = if options.quick { (1, 1) } else { (rounds, seconds) };
         Pace { rounds: options.rounds.unwrap_or(rounds), seconds: options.seconds.unwrap_or(seconds) }
     }
 
-    pub fn show(self) -> String {
+    pub(super) fn show(self) -> String {
         format!("{} alternating rounds of {} s", self.rounds, self.seconds)
     }
 }
 
 /// Runs one round of each series in turn, `pace.rounds` times.
-pub fn alternate(
+pub(super) fn alternate(
     options: &Options,
     parties: &mut [Party],
     all: &mut [&mut Series],
@@ -159,7 +159,7 @@ fn settle(parties: &[Party]) {
 }
 
 /// Creates `--znodes` znodes for later loads. Returns the generator's arguments that select them.
-pub fn fill(options: &Options, party: &Party, value_bytes: usize) -> Result<String, String> {
+pub(super) fn fill(options: &Options, party: &Party, value_bytes: usize) -> Result<String, String> {
     let start = Instant::now();
     let keys = format!("--root {ROOT} --keep --keys {} --value-bytes {value_bytes}", options.znodes);
     generator::run(options, party, &format!("{keys} --keys-per-multi 200 --workload read --warmup 0 --duration 10ms"))?;
@@ -168,7 +168,7 @@ pub fn fill(options: &Options, party: &Party, value_bytes: usize) -> Result<Stri
 }
 
 /// Formats the median and the range of the ratios. A range that includes 1 is labelled "undecided".
-pub fn show_ratios(ratios: impl Iterator<Item = f64>) -> Option<String> {
+pub(super) fn show_ratios(ratios: impl Iterator<Item = f64>) -> Option<String> {
     let mut ratios = Vec::from_iter(ratios.filter(|it| it.is_finite()));
     let middle = (!ratios.is_empty()).then(|| median(&mut ratios))?;
     let digits = if middle < 3.0 { 2 } else { 1 };

@@ -10,7 +10,7 @@ use crate::party::Party;
 use crate::server::Manner;
 use crate::{generator, single, table};
 
-pub const CPU: &str = "/server_cpu_s_per_million";
+pub(super) const CPU: &str = "/server_cpu_s_per_million";
 const RECORD: &str = "tests/components/instructions/expected.txt";
 
 /// Each load's title, its arguments for `ringkeeper bench`, and whether it also runs on the floor.
@@ -33,11 +33,11 @@ fn plain_row(title: &str, values: impl IntoIterator<Item = Option<f64>>, show: f
 }
 
 /// The ringkeeper builds under test, which are the columns of the table.
-pub fn ours(options: &Options) -> Vec<Kind> {
+pub(super) fn ours(options: &Options) -> Vec<Kind> {
     options.kinds().into_iter().filter(|kind| kind.is_ours()).collect()
 }
 
-pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
+pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
     let pace = Pace::new(options, 5, 1);
     let rates = if options.board.has(Part::Table) {
         failures.note("the loads of one server", Rates::start(options)).map(|it| it.measure(options, pace, failures))
@@ -174,7 +174,7 @@ fn recorded(names: &[String]) -> Result<f64, String> {
     names.iter().map(|name| count_of(name).ok_or(format!("{RECORD} has no count of `{name}`"))).sum()
 }
 
-pub fn print_memory(options: &Options) -> Result<(), String> {
+pub(super) fn print_memory(options: &Options) -> Result<(), String> {
     let [theirs, ours] = [znode_bytes(options, Kind::Apache)?, znode_bytes(options, Kind::Ringkeeper)?];
     let jvm = &options.jvm_znodes;
     println!("### Memory\n\nA znode of 100 bytes takes {ours:.0} B, and {theirs:.0} B on Apache with `{jvm}`.\n");

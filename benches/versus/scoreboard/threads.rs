@@ -21,7 +21,7 @@ use crate::{generator, single, table};
 
 const WINDOW_S: u64 = 4;
 
-pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
+pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
     let row = |title: &str, cells: Vec<String>| table::line([title.to_owned()].into_iter().chain(cells));
     let names = [String::new()].into_iter().chain(ours(options).into_iter().map(|kind| kind.to_string()));
     let mut text = table::heading(names.collect());

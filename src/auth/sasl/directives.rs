@@ -1,14 +1,14 @@
 //! Parses a DIGEST-MD5 token (RFC 2831) as Java does. A token is a list of directives: `name=value,name="value"`.
 
 /// The known directives of a token, as pairs of name and value.
-pub struct Directives<'a> {
+pub(super) struct Directives<'a> {
     pairs: Vec<(&'a [u8], Vec<u8>)>,
 }
 
 impl<'a> Directives<'a> {
     /// Parses a token. Each name in `known` may occur once; other names are skipped. Errors: why the token is
     /// malformed.
-    pub fn parse(mut rest: &'a [u8], known: &[&str]) -> Result<Directives<'a>, &'static str> {
+    pub(super) fn parse(mut rest: &'a [u8], known: &[&str]) -> Result<Directives<'a>, &'static str> {
         let mut found: Vec<(&[u8], Vec<u8>)> = Vec::new();
         loop {
             while let [b',', after @ ..] = rest.trim_ascii_start() {
@@ -34,7 +34,7 @@ impl<'a> Directives<'a> {
         }
     }
 
-    pub fn get(&self, name: &str) -> Option<&[u8]> {
+    pub(super) fn get(&self, name: &str) -> Option<&[u8]> {
         let mut found = self.pairs.iter();
         found.find(|(known, _)| known.eq_ignore_ascii_case(name.as_bytes())).map(|(_, value)| &value[..])
     }
@@ -68,7 +68,7 @@ fn value(text: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
 const UNCLOSED: &str = "a token's quoted value has no closing quote";
 
 /// Appends a value, quoted and escaped.
-pub fn push_quoted(to: &mut Vec<u8>, value: &[u8]) {
+pub(super) fn push_quoted(to: &mut Vec<u8>, value: &[u8]) {
     to.push(b'"');
     for byte in value {
         if matches!(byte, b'"' | b'\\' | 127) || *byte < 32 && !matches!(byte, b'\r' | b'\n' | b'\t') {

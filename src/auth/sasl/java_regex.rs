@@ -12,10 +12,10 @@ const DEPTH_MAX: usize = 12;
 
 /// Java throws an exception for this text, or its result cannot be reproduced.
 #[derive(PartialEq, Eq, Debug)]
-pub struct NoResult;
+pub(super) struct NoResult;
 
 #[derive(Clone, Debug)]
-pub struct JavaRegex {
+pub(super) struct JavaRegex {
     regex: Regex,
     /// Whether the pattern contains `$` or `\Z`. In Java these also match before a final line break, so `a$` matches
     /// "a\n". `regex-lite` cannot express that. For such a pattern, a text that ends in a line break gives `NoResult`.
@@ -32,12 +32,12 @@ impl Eq for JavaRegex {}
 
 impl JavaRegex {
     /// An expression that may match any part of a text.
-    pub fn anywhere(pattern: &str) -> Result<Self, String> {
+    pub(super) fn anywhere(pattern: &str) -> Result<Self, String> {
         Self::between("", pattern, "")
     }
 
     /// An expression that must match the whole text.
-    pub fn whole(pattern: &str) -> Result<Self, String> {
+    pub(super) fn whole(pattern: &str) -> Result<Self, String> {
         Self::between("^", pattern, "$")
     }
 
@@ -54,13 +54,13 @@ impl JavaRegex {
         Ok(Self { regex, may_end_before_newline: translator.may_end_before_newline })
     }
 
-    pub fn is_match(&self, text: &str) -> Result<bool, NoResult> {
+    pub(super) fn is_match(&self, text: &str) -> Result<bool, NoResult> {
         self.check_end(text)?;
         Ok(self.regex.is_match(text))
     }
 
     /// Java's `replaceAll` or `replaceFirst`. An empty match may directly follow another match.
-    pub fn replace(&self, text: &str, replacement: &str, all: bool) -> Result<String, NoResult> {
+    pub(super) fn replace(&self, text: &str, replacement: &str, all: bool) -> Result<String, NoResult> {
         self.check_end(text)?;
         let (mut out, mut copied, mut from) = (String::new(), 0, 0);
         while let Some(groups) = self.regex.captures_at(text, from) {

@@ -37,7 +37,7 @@ const OID: u8 = 0x06;
 
 /// The certificate authorities of a trust store, and the revocation lists.
 #[derive(Debug)]
-pub struct Authorities {
+pub(super) struct Authorities {
     /// The trusted CAs as webpki sees them, made from the reduced copies.
     anchors: Vec<TrustAnchor<'static>>,
     /// The unchanged certificate of each anchor, at the same index.
@@ -46,7 +46,7 @@ pub struct Authorities {
 }
 
 impl Authorities {
-    pub fn new<'a>(
+    pub(super) fn new<'a>(
         all: impl Iterator<Item = &'a CertificateDer<'static>>,
         revoked: Vec<CertRevocationList<'static>>,
     ) -> Self {
@@ -61,7 +61,7 @@ impl Authorities {
 
     /// Checks that `chain` leads to a trusted authority. `chain` begins with the peer's own certificate, `side` is the
     /// peer's role in the handshake.
-    pub fn verify_chain(
+    pub(super) fn verify_chain(
         &self,
         chain: &[&CertificateDer<'_>],
         side: Side,
@@ -132,7 +132,7 @@ impl Authorities {
     }
 }
 
-pub type Algorithms<'a> = &'a [&'static dyn SignatureVerificationAlgorithm];
+pub(super) type Algorithms<'a> = &'a [&'static dyn SignatureVerificationAlgorithm];
 
 /// The place of a certificate in its chain.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
 /// Adds this file's algorithms to ring's provider.
-pub fn with_p521(mut provider: CryptoProvider) -> CryptoProvider {
+pub(super) fn with_p521(mut provider: CryptoProvider) -> CryptoProvider {
     static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
         let ring = super::context::ring_provider().signature_verification_algorithms;
         // `mapping` lists the algorithms to try for each TLS signature scheme. In TLS 1.2 a scheme fixes only the hash,
@@ -95,7 +95,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
 struct Key(p521::ecdsa::SigningKey);
 
 /// `None` if the key is not on P-521.
-pub fn key_on_p521(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
+pub(super) fn key_on_p521(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
     let secret = match key {
         PrivateKeyDer::Pkcs8(key) => p521::SecretKey::from_pkcs8_der(key.secret_pkcs8_der()).ok()?,
         PrivateKeyDer::Sec1(key) => p521::SecretKey::from_sec1_der(key.secret_sec1_der()).ok()?,
@@ -132,7 +132,7 @@ impl Signer for Key {
 /// Key exchange on P-521. A TLS 1.2 server presents a P-521 certificate only if the client lists this curve, so
 /// outgoing connections list it last.
 #[derive(Debug)]
-pub struct Secp521r1;
+pub(super) struct Secp521r1;
 
 impl SupportedKxGroup for Secp521r1 {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {

@@ -5,12 +5,12 @@
 
 use ::der::{Encode, Length};
 
-pub const SEQUENCE: u8 = 0x30;
-pub const OCTETS: u8 = 0x04;
+pub(super) const SEQUENCE: u8 = 0x30;
+pub(super) const OCTETS: u8 = 0x04;
 
 /// Takes the first value off `bytes` and returns its content. Returns `None` if the value is truncated or has another
 /// tag. A complete value with another tag is still consumed.
-pub fn take<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
+pub(super) fn take<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
     let (head, rest) = bytes.split_at_checked(2)?;
     // A byte below 0x80 is the length itself. 0x81 to 0x84 mean that the length follows in one to four bytes.
     let (length, rest) = match head[1] {
@@ -27,7 +27,7 @@ pub fn take<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
 }
 
 /// The values that `bytes` consist of, each with its tag and length.
-pub fn split(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
+pub(super) fn split(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let mut values = Vec::new();
     while let before @ [tag, ..] = bytes {
         take(&mut bytes, *tag)?;
@@ -37,7 +37,7 @@ pub fn split(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
 }
 
 /// A value of this tag, made of `parts`.
-pub fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub(super) fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let mut bytes = vec![tag];
     Length::try_from(length).and_then(|length| length.encode_to_vec(&mut bytes)).expect("a value is below 4 GiB");

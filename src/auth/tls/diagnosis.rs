@@ -14,7 +14,7 @@ use super::names::java_name;
 pub const CERTIFICATE: &str = "certificate";
 
 /// The names of this side's trust store and key store, for messages.
-pub type StoreNames = (&'static str, &'static str);
+pub(super) type StoreNames = (&'static str, &'static str);
 
 const WEAK_ALGORITHMS: &str =
     "SHA-1, MD5, DSA, RSA below 2048 bits, and curves other than P-256, P-384, P-521 and Ed25519";
@@ -38,7 +38,7 @@ pub fn unlike_java() -> String {
 /// - An issuer name that equals its CA's subject as text, but not byte for byte.
 ///
 /// `store_certificates` holds the certificates of the key store and the trust store, among which the CA is looked up.
-pub fn java_only_feature(certificate: &[u8], store_certificates: &[CertificateDer<'_>]) -> Option<String> {
+pub(super) fn java_only_feature(certificate: &[u8], store_certificates: &[CertificateDer<'_>]) -> Option<String> {
     let store_certificates = store_certificates.iter().filter_map(|it| Some(X509Certificate::from_der(it).ok()?.1));
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let issuer = certificate.issuer();
@@ -61,7 +61,7 @@ pub fn java_only_feature(certificate: &[u8], store_certificates: &[CertificateDe
 }
 
 /// Converts webpki's error into the rustls error that sends the matching alert.
-pub fn chain_error(error: webpki::Error) -> Error {
+pub(super) fn chain_error(error: webpki::Error) -> Error {
     use webpki::Error::*;
     Error::InvalidCertificate(match error {
         CertExpired { .. } | InvalidCertValidity => CertificateError::Expired,
@@ -131,7 +131,7 @@ fn in_words(name: &dyn std::fmt::Debug) -> String {
     spaced.trim().to_lowercase()
 }
 
-pub fn explain(error: &Error, (trust, key): StoreNames) -> String {
+pub(super) fn explain(error: &Error, (trust, key): StoreNames) -> String {
     match error {
         Error::InvalidCertificate(fault) => format!("its {CERTIFICATE} {}", explain_certificate(fault, trust)),
         Error::NoCertificatesPresented => {
@@ -181,7 +181,7 @@ pub fn explain(error: &Error, (trust, key): StoreNames) -> String {
 }
 
 /// Describes the weakness of a certificate in one of this server's stores, if it has one.
-pub fn weakness(certificate: &[u8]) -> Option<String> {
+pub(super) fn weakness(certificate: &[u8]) -> Option<String> {
     const ED25519: &str = "1.3.101.112";
     // RSA with MD2, MD5 and SHA-1, then ECDSA and DSA with SHA-1.
     const OLD_HASHES: [&str; 5] = [

@@ -6,7 +6,7 @@ use super::names::{Facts, issuer};
 
 /// Returns the certificate that expires first among `chain` and its issuing CAs in `trusted`. If `trusted` has a CA
 /// twice, the later expiry counts.
-pub fn first_to_expire(chain: &[CertificateDer<'_>], trusted: &[CertificateDer<'_>]) -> Option<Facts> {
+pub(super) fn first_to_expire(chain: &[CertificateDer<'_>], trusted: &[CertificateDer<'_>]) -> Option<Facts> {
     // An entry is (certificate, its issuer's name), and `valid.1` is the certificate's expiry time. A key store need
     // not contain the CAs, so the loop adds each missing issuer from the trust store until none is found.
     let parsed = |it: &CertificateDer<'_>| Facts::of(it).zip(issuer(it));

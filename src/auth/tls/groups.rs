@@ -8,14 +8,14 @@ use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
 use rustls::crypto::CryptoProvider;
 use rustls::server::Acceptor;
 
-pub fn without_p384(provider: &CryptoProvider) -> CryptoProvider {
+pub(super) fn without_p384(provider: &CryptoProvider) -> CryptoProvider {
     let mut provider = provider.clone();
     provider.kx_groups.retain(|group| group.name() != secp384r1);
     provider
 }
 
 /// Whether `records` begin with a whole ClientHello that prefers X25519 or P-256 to P-384.
-pub fn prefers_fast_group(mut records: &[u8]) -> bool {
+pub(super) fn prefers_fast_group(mut records: &[u8]) -> bool {
     let mut acceptor = Acceptor::default();
     if acceptor.read_tls(&mut records).is_err() {
         return false;

@@ -9,14 +9,14 @@ use sha1::{Digest, Sha1};
 use super::der;
 use super::store::{Identity, Store};
 
-pub const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
 const KEY: u32 = 1;
 const TRUSTED: u32 = 2;
 const HASH_BYTES: usize = 20;
 
 /// Reads a store. The error is a phrase to print after the file name.
-pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
+pub(super) fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
     let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let at = bytes.len().checked_sub(HASH_BYTES).ok_or(TRUNCATED)?;
     let (entries, hash) = bytes.split_at(at);

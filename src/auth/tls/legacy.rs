@@ -47,13 +47,13 @@ fn store(safes: &[u8]) -> Vec<u8> {
 }
 
 /// A store that holds this encrypted key alone.
-pub fn store_with_key(encrypted: &[u8]) -> Vec<u8> {
+pub(super) fn store_with_key(encrypted: &[u8]) -> Vec<u8> {
     store(&plain_content(&encode_content(ENCRYPTED_KEY, encrypted, &[])))
 }
 
 /// Returns a copy of the store in which the parts with old ciphers are decrypted, so that the PKCS12 library can read
 /// it. The copy has no MAC, so the caller must already have verified the MAC of the original.
-pub fn decrypt_legacy_parts(mut store_der: &[u8], password: &str) -> Option<Vec<u8>> {
+pub(super) fn decrypt_legacy_parts(mut store_der: &[u8], password: &str) -> Option<Vec<u8>> {
     fn list(mut content: &[u8]) -> Option<Vec<&[u8]>> {
         der::split(der::take(&mut der::take(&mut content, OCTETS)?, SEQUENCE)?)
     }

@@ -14,7 +14,7 @@ use super::store::{Identity, Store, decrypt_store};
 
 /// Whether the file is PEM. A binary DER file starts with the tag `SEQUENCE`. Such a file counts as PEM only if it has
 /// the exact bytes `-----BEGIN`. Any other file is decoded as text first, so that PEM saved as UTF-16 is found too.
-pub fn is_pem(bytes: &[u8]) -> bool {
+pub(super) fn is_pem(bytes: &[u8]) -> bool {
     bytes.first() != Some(&SEQUENCE) && saved::text(bytes).contains("-BEGIN ")
         || bytes.windows(10).any(|it| it == b"-----BEGIN")
 }
@@ -23,7 +23,7 @@ pub fn is_pem(bytes: &[u8]) -> bool {
 /// breaks have turned into spaces, or into a backslash followed by `n`.
 ///
 /// The error is a phrase to print after the file name.
-pub fn sections(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
+pub(super) fn sections(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
     let text = saved::text(bytes);
     let mut parts = text.split("-BEGIN ");
     let (mut line, mut sections) = (1, Vec::new());
@@ -59,7 +59,7 @@ pub fn sections(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
 /// If the file has several keys, the last encrypted key is used, or else the first unencrypted key.
 ///
 /// The error is a phrase to print after the file name.
-pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
+pub(super) fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
     let (mut trusted, mut keys) = (Vec::new(), Vec::new());
     for (label, bytes) in sections(bytes)? {
         match &*label {

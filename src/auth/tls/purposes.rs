@@ -7,7 +7,7 @@ const ANY_POLICY: &[u8] = &[0x55, 0x1d, 32, 0];
 
 /// The side of a handshake that a peer is on.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub(super) enum Side {
     Client,
     Server,
 }
@@ -18,7 +18,7 @@ fn extensions<'a, 'b>(certificate: &'a X509Certificate<'b>) -> impl Iterator<Ite
 
 /// Whether the certificate may be used on this side of a handshake. Every supported key exchange needs the key usage
 /// digitalSignature (RFC 5280, 4.2.1.3).
-pub fn key_usage_allows(side: Side, certificate: &X509Certificate<'_>) -> bool {
+pub(super) fn key_usage_allows(side: Side, certificate: &X509Certificate<'_>) -> bool {
     extensions(certificate).all(|extension| match extension {
         ParsedExtension::KeyUsage(usage) => usage.digital_signature(),
         ParsedExtension::NSCertType(kinds) if side == Side::Client => kinds.ssl_client(),
@@ -36,7 +36,7 @@ pub fn key_usage_allows(side: Side, certificate: &X509Certificate<'_>) -> bool {
 ///
 /// RFC 5280, 6.1 also lets a CA declare two policies equivalent, which is called a *mapping*. This check is stricter: a
 /// mapped policy never counts as the common one.
-pub fn meets_policy_constraints(path: &[X509Certificate<'_>]) -> bool {
+pub(super) fn meets_policy_constraints(path: &[X509Certificate<'_>]) -> bool {
     // A certificate's height is its index in `path`. Below `any_policy_min_height`, anyPolicy is not a wildcard.
     let (mut is_required, mut mapped_policies, mut any_policy_min_height) = (false, Vec::new(), 0);
     let mut policies_by_height: Vec<&[PolicyInformation<'_>]> = vec![&[]; path.len()];

@@ -19,7 +19,7 @@ use super::purposes::Side;
 use super::settings::ClientAuth;
 
 #[derive(Debug)]
-pub struct Trust {
+pub(super) struct Trust {
     authorities: Authorities,
     /// The subjects in the trust store. They are sent to clients, to help them choose a certificate.
     hints: Vec<DistinguishedName>,
@@ -32,7 +32,7 @@ pub struct Trust {
 
 impl Trust {
     /// Fails if no trusted certificate can be parsed, or if a revocation list is invalid.
-    pub fn new(
+    pub(super) fn new(
         trusted: Vec<CertificateDer<'static>>,
         revoked: Vec<CertificateRevocationListDer<'static>>,
         auth: ClientAuth,

@@ -7,7 +7,7 @@ use crate::wire::{Ask, op};
 const OPS_PER_MULTI: usize = 100;
 const CHILDREN_PER_PARENT: usize = 1000;
 
-pub struct Cleanup {
+pub(super) struct Cleanup {
     parents: Vec<String>,
     /// The number of multis that each client keeps in flight.
     max_in_flight: usize,
@@ -15,7 +15,7 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    pub fn new(root: &str, scale: usize, max_in_flight: usize) -> Cleanup {
+    pub(super) fn new(root: &str, scale: usize, max_in_flight: usize) -> Cleanup {
         let parents = (0..200 * scale).map(|job| format!("{root}/job-{job:06}")).collect();
         Cleanup { parents, max_in_flight, deletes_sent: 0 }
     }

@@ -18,7 +18,7 @@ use crate::{KeyArgs, Run, endpoint};
 
 const LENGTH_BYTES: usize = 4;
 
-pub struct Reply<'a> {
+pub(super) struct Reply<'a> {
     pub op: i32,
     pub error: i32,
     /// The first bytes of the reply after its header.
@@ -27,7 +27,7 @@ pub struct Reply<'a> {
 }
 
 impl Reply<'_> {
-    pub fn must_succeed(&self) -> Result<(), String> {
+    pub(super) fn must_succeed(&self) -> Result<(), String> {
         let multi_error = (self.op == op::MULTI).then(|| wire::multi_error(self.body)).flatten();
         match if self.error == 0 { multi_error.unwrap_or(0) } else { self.error } {
             0 => Ok(()),
@@ -36,7 +36,7 @@ impl Reply<'_> {
     }
 
     /// The number of children in a listing.
-    pub fn count(&self) -> Result<usize, String> {
+    pub(super) fn count(&self) -> Result<usize, String> {
         self.body
             .first_chunk()
             .map(|count| u32::from_be_bytes(*count) as usize)
@@ -59,7 +59,7 @@ struct Client {
     is_closed: bool,
 }
 
-pub struct Clients {
+pub(super) struct Clients {
     connections: Vec<Client>,
     /// The indexes of the clients that may have bytes to send.
     needs_flush: Vec<usize>,
@@ -72,7 +72,7 @@ pub struct Clients {
 
 impl Clients {
     /// Opens all sessions. Each will be pinged four times per session timeout, so that waiting clients do not expire.
-    pub fn open(args: &Run, keys: &KeyArgs) -> Result<Clients, String> {
+    pub(super) fn open(args: &Run, keys: &KeyArgs) -> Result<Clients, String> {
         let poll = Poll::new().map_err(|error| format!("epoll: {error}"))?;
         let opened =
             session::open_many(&endpoint::resolve(args)?, args.connections(), args.session_timeout_ms(), |_| {})?;
@@ -106,12 +106,12 @@ impl Clients {
         })
     }
 
-    pub fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.connections.len()
     }
 
     /// Begins a request, which the caller fills and finishes.
-    pub fn request(&mut self, client: usize, op: i32) -> FrameWriter<'_> {
+    pub(super) fn request(&mut self, client: usize, op: i32) -> FrameWriter<'_> {
         let connection = &mut self.connections[client];
         // Add the client to `needs_flush` only if its buffer was empty. Otherwise it is in `needs_flush` already, or
         // epoll will report when its full socket can take more.
@@ -121,22 +121,22 @@ impl Clients {
         FrameWriter::request(&mut connection.out, connection.xid, op)
     }
 
-    pub fn read(&mut self, client: usize, op: i32, path: &str, watch: bool) {
+    pub(super) fn read(&mut self, client: usize, op: i32, path: &str, watch: bool) {
         self.request(client, op).buffer(path.as_bytes()).flag(watch).finish();
     }
 
-    pub fn create_ephemeral(&mut self, client: usize, path: &str, is_sequential: bool) {
+    pub(super) fn create_ephemeral(&mut self, client: usize, path: &str, is_sequential: bool) {
         // The create modes ephemeral sequential and ephemeral.
         let flags = if is_sequential { 3 } else { 1 };
         self.request(client, op::CREATE).buffer(path.as_bytes()).buffer(b"").open_acl().int(flags).finish();
     }
 
-    pub fn delete(&mut self, client: usize, path: &str) {
+    pub(super) fn delete(&mut self, client: usize, path: &str) {
         self.request(client, op::DELETE).buffer(path.as_bytes()).int(-1).finish();
     }
 
     /// Records that one operation of the application has completed.
-    pub fn count_operation(&mut self, began: Instant) -> Result<(), String> {
+    pub(super) fn count_operation(&mut self, began: Instant) -> Result<(), String> {
         self.window.on_operation(began, self.now)
     }
 

@@ -10,7 +10,7 @@ use crate::wire::op;
 /// The client whose session owns the providers' znodes. It is also a consumer.
 const PROVIDER_CLIENT: usize = 0;
 
-pub struct Discovery {
+pub(super) struct Discovery {
     root: String,
     /// The initial number of providers. The count alternates between this and one more.
     initial_count: usize,
@@ -24,7 +24,7 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    pub fn new(root: &str, scale: usize) -> Discovery {
+    pub(super) fn new(root: &str, scale: usize) -> Discovery {
         let (initial_count, change_sent_at) = (300 * scale, Instant::now());
         Discovery {
             root: root.into(),

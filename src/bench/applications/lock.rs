@@ -13,7 +13,7 @@ const NO_NODE: i32 = -101;
 /// The digits at the end of a name.
 type Sequence = [u8; 10];
 
-pub struct Lock {
+pub(super) struct Lock {
     root: String,
     /// By client: the path of its znode, and when it has asked for the lock.
     contenders: Vec<(String, Instant)>,
@@ -25,7 +25,7 @@ pub struct Lock {
 }
 
 impl Lock {
-    pub fn new(root: &str, clients: usize) -> Lock {
+    pub(super) fn new(root: &str, clients: usize) -> Lock {
         let contenders = vec![(String::new(), Instant::now()); clients];
         Lock { root: root.into(), contenders, contenders_created: 0, last_holder: [0; 10], acquisitions: 0 }
     }

@@ -12,7 +12,7 @@ const VALUE: [u8; 100] = [b'v'; 100];
 /// The size of one result of a multiRead: its header, the value with its length, and the stat.
 const PART_BYTES: usize = 9 + 4 + VALUE.len() + 68;
 
-pub struct Lookups {
+pub(super) struct Lookups {
     parents: Vec<String>,
     /// The number of multiReads that each client keeps in flight.
     max_in_flight: usize,
@@ -20,7 +20,7 @@ pub struct Lookups {
 }
 
 impl Lookups {
-    pub fn new(root: &str, scale: usize, max_in_flight: usize) -> Lookups {
+    pub(super) fn new(root: &str, scale: usize, max_in_flight: usize) -> Lookups {
         let parents = (0..500 * scale).map(|topic| format!("{root}/topic-{topic:06}")).collect();
         Lookups { parents, max_in_flight, rng: SplitMix64(2) }
     }

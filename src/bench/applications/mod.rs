@@ -105,7 +105,7 @@ trait Behaviour {
 
 /// Runs the chosen application and returns its report. `session` is used to create the application's znodes. It is
 /// `None` with `--prepared`, which reuses the znodes of an earlier benchmark run.
-pub fn run(
+pub(crate) fn run(
     args: &Run,
     keys: &KeyArgs,
     chosen: &ApplicationArgs,

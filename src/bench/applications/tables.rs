@@ -17,7 +17,7 @@ const VALUE: [u8; 97] = [b'v'; 97];
 /// Each client keeps this many of the parts that it has created, and deletes its older parts.
 const CREATED_PARTS_KEPT: usize = 8;
 
-pub struct Tables {
+pub(super) struct Tables {
     parents: Vec<String>,
     /// The number of requests that each client keeps in flight.
     max_in_flight: usize,
@@ -27,7 +27,7 @@ pub struct Tables {
 }
 
 impl Tables {
-    pub fn new(root: &str, scale: usize, clients: usize, max_in_flight: usize) -> Tables {
+    pub(super) fn new(root: &str, scale: usize, clients: usize, max_in_flight: usize) -> Tables {
         Tables {
             parents: (0..200 * scale).map(|table| format!("{root}/{table:036}-shard-01-replica-01-parts")).collect(),
             max_in_flight,

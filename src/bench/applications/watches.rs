@@ -10,7 +10,7 @@ use crate::wire::{Ask, op};
 const VALUE: [u8; 200] = [b'v'; 200];
 const CHANGES_PER_ROUND: usize = 100;
 
-pub struct Watches {
+pub(super) struct Watches {
     paths: Vec<String>,
     /// The number of reads that each client keeps in flight.
     max_in_flight: usize,
@@ -21,7 +21,7 @@ pub struct Watches {
 }
 
 impl Watches {
-    pub fn new(root: &str, scale: usize, clients: usize, max_in_flight: usize) -> Watches {
+    pub(super) fn new(root: &str, scale: usize, clients: usize, max_in_flight: usize) -> Watches {
         let paths = (0..400 * scale).map(|number| format!("{root}/Server_{:016x}_8098", scrambled(number))).collect();
         Watches { paths, max_in_flight, progress: vec![(0, 0); clients], replies: 0 }
     }

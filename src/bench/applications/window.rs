@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{BenchArgs, report, system, tally};
 
-pub struct Window {
+pub(super) struct Window {
     warmup: Duration,
     duration: Duration,
     /// If set, the window closes after this many operations, and `duration` is ignored.
@@ -35,7 +35,7 @@ struct Sample {
 }
 
 impl Window {
-    pub fn new(args: &BenchArgs) -> Window {
+    pub(super) fn new(args: &BenchArgs) -> Window {
         Window {
             warmup: args.warmup(),
             duration: args.duration(),
@@ -50,7 +50,7 @@ impl Window {
     }
 
     /// Opens the window now, without a warm-up. It closes after the given number of operations.
-    pub fn open_for_operations(&mut self, operations: u64) -> Result<(), String> {
+    pub(super) fn open_for_operations(&mut self, operations: u64) -> Result<(), String> {
         (self.start_sample, self.operations) = (Some(self.sample(Instant::now())?), Some(operations));
         Ok(())
     }
@@ -61,7 +61,7 @@ impl Window {
     }
 
     /// Records a completed operation. Opens the window after the warm-up, and closes it when it is full.
-    pub fn on_operation(&mut self, began: Instant, now: Instant) -> Result<(), String> {
+    pub(super) fn on_operation(&mut self, began: Instant, now: Instant) -> Result<(), String> {
         let Some(start_sample) = &self.start_sample else {
             if now - *self.warmup_started_at.get_or_insert(now) >= self.warmup {
                 (self.start_sample, self.received_bytes) = (Some(self.sample(now)?), 0);

@@ -24,7 +24,7 @@ struct Comparison {
     verdict: Verdict,
 }
 
-pub fn run(
+pub(super) fn run(
     sides: &mut [Side<'_>],
     options: &CompareArgs,
     baseline: Option<Saved>,

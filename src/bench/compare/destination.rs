@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ringkeeper_sys::durable::Draft;
 
-pub struct Destination {
+pub(super) struct Destination {
     /// Without symbolic links, so that the rename replaces the file and not a link to it.
     path: PathBuf,
 }
@@ -20,7 +20,7 @@ fn is_own_output(file: &fs::Metadata) -> bool {
 
 impl Destination {
     /// Fails unless the file could be written now. Changes nothing.
-    pub fn check(path: &Path) -> Result<Destination, String> {
+    pub(super) fn check(path: &Path) -> Result<Destination, String> {
         Destination::try_path(path).map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
@@ -48,7 +48,7 @@ impl Destination {
     }
 
     /// Replaces the file. If that fails, the error says where the text is instead, so that no measurement is lost.
-    pub fn write(&self, text: &str) -> Result<(), String> {
+    pub(super) fn write(&self, text: &str) -> Result<(), String> {
         let replace = |draft: Draft| {
             if let Ok(old) = fs::metadata(&self.path) {
                 draft.file().set_permissions(old.permissions())?;

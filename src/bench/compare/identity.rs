@@ -13,9 +13,9 @@ use crate::{BenchArgs, Load, Workload};
 
 /// The values by the names of their flags. An option that is off, or has no effect on the load, has no entry. A new
 /// option therefore leaves older baselines valid.
-pub type Identity = Map<String, Value>;
+pub(super) type Identity = Map<String, Value>;
 
-pub fn of(args: &BenchArgs, load: &Load) -> Result<Identity, String> {
+pub(super) fn of(args: &BenchArgs, load: &Load) -> Result<Identity, String> {
     let (keys, application) = (&load.keys, load.application.application);
     let has_keys = application.is_none() && load.mix.is_none();
     let file = load.mix.as_ref().filter(|_| args.keeper_bench.is_some());
@@ -69,7 +69,7 @@ fn checksum(spec: &Spec) -> Result<String, String> {
 }
 
 /// A phrase for each option that differs.
-pub fn differences(then: &Identity, now: &Identity) -> Vec<String> {
+pub(super) fn differences(then: &Identity, now: &Identity) -> Vec<String> {
     let show = |value: Option<&Value>| match value {
         None | Some(Value::Null) => "unset".to_owned(),
         Some(Value::Bool(true)) => "set".to_owned(),
@@ -86,7 +86,7 @@ pub fn differences(then: &Identity, now: &Identity) -> Vec<String> {
 }
 
 /// The load in a few words, for a heading.
-pub fn title(args: &BenchArgs, load: &Load) -> String {
+pub(super) fn title(args: &BenchArgs, load: &Load) -> String {
     let (connections, outstanding) = (args.connections(), args.outstanding());
     let title = match load.application.application {
         Some(application) => format!("{} x {}: {connections} connections", name(application), load.application.scale()),

@@ -7,7 +7,7 @@
 use std::f64::consts::{FRAC_PI_2, PI};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Ratio {
+pub(super) struct Ratio {
     pub value: f64,
     pub low: f64,
     pub high: f64,
@@ -16,19 +16,19 @@ pub struct Ratio {
 impl Ratio {
     /// The ratio of `ours` to `theirs`, where the values at one index were measured next to each other. The interval
     /// misses the true ratio with the probability `risk`. `None` for fewer than two pairs.
-    pub fn paired(ours: &[f64], theirs: &[f64], risk: f64) -> Option<Ratio> {
+    pub(super) fn paired(ours: &[f64], theirs: &[f64], risk: f64) -> Option<Ratio> {
         let ratios = Trimmed::of(ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs))?;
         Some(Ratio::around(ratios.mean, ratios.variance, ratios.freedom, risk))
     }
 
     /// Like [`Ratio::paired`], for values that were measured at different times.
-    pub fn unpaired(ours: &[f64], theirs: &[f64], risk: f64) -> Option<Ratio> {
+    pub(super) fn unpaired(ours: &[f64], theirs: &[f64], risk: f64) -> Option<Ratio> {
         Ratio::with_shift(ours, theirs, risk, 0.0)
     }
 
     /// Like [`Ratio::unpaired`], for two separate runs. A machine whose speed varies between rounds also varies between
     /// runs, and more rounds do not average that out. Two runs cannot measure this shift, so its size is an assumption.
-    pub fn between_runs(ours: &[f64], theirs: &[f64], risk: f64) -> Option<Ratio> {
+    pub(super) fn between_runs(ours: &[f64], theirs: &[f64], risk: f64) -> Option<Ratio> {
         Ratio::with_shift(ours, theirs, risk, 1.0 / 3.0)
     }
 
@@ -52,7 +52,7 @@ impl Ratio {
 }
 
 /// The typical value of a sample, by the same rule as a ratio.
-pub fn typical(values: &[f64]) -> Option<f64> {
+pub(super) fn typical(values: &[f64]) -> Option<f64> {
     Trimmed::of(values.iter().copied()).map(|it| it.mean.exp())
 }
 

@@ -76,7 +76,7 @@ pub(super) struct Figures {
 
 impl Figures {
     /// A round without any reply counts as one operation that took the whole round. To leave it out would hide a stall.
-    pub fn of(report: &Value) -> Figures {
+    pub(super) fn of(report: &Value) -> Figures {
         let seconds = report["seconds"].as_f64().expect("every report has its duration");
         let figure = |pointer| report.pointer(pointer).and_then(Value::as_f64).filter(|it| *it > 0.0);
         Figures {

@@ -16,7 +16,7 @@ const FORMAT: u64 = 1;
 const BYTES_MAX: u64 = 32 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Saved {
+pub(super) struct Saved {
     format: u64,
     /// The version of the generator.
     #[serde(default)]
@@ -32,16 +32,16 @@ pub struct Saved {
 }
 
 impl Saved {
-    pub fn new(server: &str, load: Identity, rounds: Vec<Figures>, warnings: Vec<String>) -> Saved {
+    pub(super) fn new(server: &str, load: Identity, rounds: Vec<Figures>, warnings: Vec<String>) -> Saved {
         let (ringkeeper, server) = (env!("CARGO_PKG_VERSION").into(), server.into());
         Saved { format: FORMAT, ringkeeper, server, load, warnings, rounds, name: String::new() }
     }
 
-    pub fn to_text(&self) -> String {
+    pub(super) fn to_text(&self) -> String {
         serde_json::to_string_pretty(self).expect("all keys are strings") + "\n"
     }
 
-    pub fn read(path: &Path) -> Result<Saved, String> {
+    pub(super) fn read(path: &Path) -> Result<Saved, String> {
         let (name, mut bytes) = (path.display().to_string(), Vec::new());
         File::open(path)
             .and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes))
@@ -72,7 +72,7 @@ impl Saved {
         }
     }
 
-    pub fn check_load(&self, load: &Identity) -> Result<(), String> {
+    pub(super) fn check_load(&self, load: &Identity) -> Result<(), String> {
         match identity::differences(&self.load, load).join("; ") {
             none if none.is_empty() => Ok(()),
             some => Err(format!("the baseline {} is of another load: {some}", self.name)),

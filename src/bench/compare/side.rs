@@ -10,7 +10,7 @@ use crate::{CLOSE_DELAY, KeyArgs, Load, Run, Workload, measure};
 /// The unmeasured start of each round, in which the new connections fill their pipelines.
 const LEAD_IN: Duration = Duration::from_millis(200);
 
-pub struct Side<'a> {
+pub(super) struct Side<'a> {
     pub args: Run,
     pub load: &'a Load,
     root: String,
@@ -19,22 +19,22 @@ pub struct Side<'a> {
 }
 
 impl<'a> Side<'a> {
-    pub fn new(args: Run, load: &'a Load) -> Side<'a> {
+    pub(super) fn new(args: Run, load: &'a Load) -> Side<'a> {
         Side { root: args.root(), args, load, owns_root: false }
     }
 
-    pub fn name(&self) -> &str {
+    pub(super) fn name(&self) -> &str {
         self.args.server()
     }
 
     /// Creates the znodes and tries the load, so that a mistake shows before the other side's long warm-up.
-    pub fn prepare(&mut self) -> Result<(), String> {
+    pub(super) fn prepare(&mut self) -> Result<(), String> {
         self.args.progress(&format!("preparing {}", self.name()));
         self.run_round(Duration::from_millis(10), self.args.rate).map(drop)
     }
 
     /// About how long a round takes, with its pause and lead-in.
-    pub fn round_time(&self) -> Duration {
+    pub(super) fn round_time(&self) -> Duration {
         CLOSE_DELAY + self.lead_in() + self.args.duration()
     }
 
@@ -43,7 +43,7 @@ impl<'a> Side<'a> {
     }
 
     /// Returns the report that `--json` prints for a single run. Without a `rate`, the loop is closed.
-    pub fn run_round(&mut self, duration: Duration, rate: Option<f64>) -> Result<Value, String> {
+    pub(super) fn run_round(&mut self, duration: Duration, rate: Option<f64>) -> Result<Value, String> {
         self.try_round(duration, rate).map_err(|why| format!("{}: {why}", self.name()))
     }
 
@@ -79,7 +79,7 @@ impl<'a> Side<'a> {
     }
 
     /// Deletes the znodes, as a single run does.
-    pub fn clean_up(&mut self) -> Result<(), String> {
+    pub(super) fn clean_up(&mut self) -> Result<(), String> {
         if !self.owns_root && !self.load.keys.prepared {
             return Ok(());
         }

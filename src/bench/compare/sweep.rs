@@ -22,7 +22,11 @@ struct Step {
     reports: Reports,
 }
 
-pub fn run(sides: &mut [Side<'_>], options: &CompareArgs, destination: Option<Destination>) -> Result<(), String> {
+pub(super) fn run(
+    sides: &mut [Side<'_>],
+    options: &CompareArgs,
+    destination: Option<Destination>,
+) -> Result<(), String> {
     sides.iter_mut().try_for_each(warm_up::run)?;
     let rounds = sides[0].args.rounds;
     let closed = measure(sides, (0..sides.len()).map(|side| (side, None)), rounds)?;

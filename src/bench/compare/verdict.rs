@@ -6,18 +6,18 @@ use super::ratio::{self, Ratio};
 use super::rounds::Figures;
 
 /// The probability that any of the three intervals misses its true ratio. Each interval gets a third (Bonferroni).
-pub const RISK: f64 = 0.05;
+pub(super) const RISK: f64 = 0.05;
 
 /// Whether the rounds of the two sides took turns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Pairing {
+pub(super) enum Pairing {
     Alternating,
     Separate,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub(super) enum Verdict {
     Better,
     Worse,
     WithinNoise,
@@ -29,7 +29,7 @@ pub enum Verdict {
 
 /// The comparison of one figure.
 #[derive(Debug)]
-pub struct Finding {
+pub(super) struct Finding {
     pub ours: f64,
     pub theirs: f64,
     pub ratio: Ratio,
@@ -39,7 +39,7 @@ pub struct Finding {
 }
 
 /// Compares the rate, p50 and p99. Each side needs at least two rounds.
-pub fn judge(ours: &[Figures], theirs: &[Figures], pairing: Pairing, noise: f64) -> [Finding; 3] {
+pub(super) fn judge(ours: &[Figures], theirs: &[Figures], pairing: Pairing, noise: f64) -> [Finding; 3] {
     let estimate = if pairing == Pairing::Alternating { Ratio::paired } else { Ratio::between_runs };
     let find = |read: fn(&Figures) -> f64, noise: f64, [if_higher, if_lower]: [Verdict; 2]| {
         let [ours, theirs] = [ours, theirs].map(|rounds| Vec::from_iter(rounds.iter().map(read)));
@@ -64,7 +64,7 @@ pub fn judge(ours: &[Figures], theirs: &[Figures], pairing: Pairing, noise: f64)
     [rate, p50, p99]
 }
 
-pub fn overall<const N: usize>(verdicts: [Verdict; N]) -> Verdict {
+pub(super) fn overall<const N: usize>(verdicts: [Verdict; N]) -> Verdict {
     match (verdicts.contains(&Verdict::Better), verdicts.contains(&Verdict::Worse)) {
         (true, true) => Verdict::Mixed,
         (true, false) => Verdict::Better,

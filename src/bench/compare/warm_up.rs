@@ -17,7 +17,7 @@ const APACHE_LIMITS: (Duration, Duration) = (Duration::from_secs(60), Duration::
 const GAIN_MIN: f64 = 1.03;
 
 /// Runs the load for `--warmup`. Without that option, runs it until the speed has stopped rising.
-pub fn run(side: &mut Side<'_>) -> Result<(), String> {
+pub(super) fn run(side: &mut Side<'_>) -> Result<(), String> {
     let (shortest, longest) = match side.args.warmup {
         Some(time) => (time, time),
         None if is_apache(side) => {
@@ -64,7 +64,7 @@ pub(super) fn has_settled(speeds: &[f64]) -> bool {
 }
 
 /// A warning if the second half of the measured rounds was clearly faster than the first.
-pub fn trend_warning(name: &str, rounds: &[Figures], is_open_loop: bool) -> Option<String> {
+pub(super) fn trend_warning(name: &str, rounds: &[Figures], is_open_loop: bool) -> Option<String> {
     let speeds = Vec::from_iter(rounds.iter().map(|it| speed(it, is_open_loop)));
     let (first, second) = speeds.split_at(speeds.len() / 2);
     let gain = Ratio::unpaired(second, first, 0.05).filter(|gain| gain.low > GAIN_MIN)?;

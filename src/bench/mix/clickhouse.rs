@@ -16,7 +16,7 @@ const PRODUCTION_VALUE_BYTES: Size = Size { min: 0, max: 162 };
 const LARGE_VALUE_BYTES: Size = Size { min: 1024, max: 4096 };
 
 /// The mix of a `clickhouse-*` workload, or `None` for any other workload.
-pub fn spec(workload: Workload) -> Option<Spec> {
+pub(crate) fn spec(workload: Workload) -> Option<Spec> {
     // The first argument is the weight. A fraction is the probability that a create is replaced by a delete.
     let requests = match workload {
         Workload::ClickhouseRead => vec![get(90), list(10)],
@@ -114,4 +114,4 @@ fn multi(weight: u64, size: Size, values: Size, remove_factor: f64) -> Weighted 
 }
 
 /// keeper-bench's default length for the name of a created znode.
-pub const NAME_LENGTH: u64 = 5;
+pub(crate) const NAME_LENGTH: u64 = 5;

@@ -11,7 +11,7 @@ use crate::plan::{self, Kind};
 use crate::wire;
 
 /// A mix, ready to be drawn from. Each connection keeps its changing state for itself (`ConnState`).
-pub struct Mix {
+pub(crate) struct Mix {
     /// The znodes that must exist before the first request, parents first.
     pub znodes: Vec<Znode>,
     pub(super) requests: WeightedOps,
@@ -75,7 +75,7 @@ const VALUE_BYTES_MAX: u64 = 1 << 20;
 
 impl Mix {
     /// The number of `connections` is needed to give each connection distinct znode names.
-    pub fn new(spec: &Spec, root: &str, connections: usize) -> Result<Mix, String> {
+    pub(crate) fn new(spec: &Spec, root: &str, connections: usize) -> Result<Mix, String> {
         let mut compiler = Compiler {
             setup: Setup::new(root, &spec.setup, spec.seed),
             pools: HashMap::new(),
@@ -99,12 +99,12 @@ impl Mix {
         })
     }
 
-    pub fn request_bytes_max(&self) -> usize {
+    pub(crate) fn request_bytes_max(&self) -> usize {
         self.request_bytes_max
     }
 
     /// `Read` if reads have at least half of the total weight, otherwise `Write`.
-    pub fn predominant_kind(&self) -> Kind {
+    pub(crate) fn predominant_kind(&self) -> Kind {
         let (mut reads, mut last) = (0, 0);
         for (op, limit) in self.requests.ops.iter().zip(&self.requests.cumulative_weights) {
             if op.kind() == Kind::Read {
@@ -117,7 +117,7 @@ impl Mix {
 }
 
 impl Op {
-    pub fn kind(&self) -> Kind {
+    pub(super) fn kind(&self) -> Kind {
         match self {
             Op::Read { .. } | Op::Multi { op: wire::op::MULTI_READ, .. } => Kind::Read,
             Op::Create { .. } | Op::Set { .. } | Op::Multi { .. } => Kind::Write,

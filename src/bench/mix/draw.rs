@@ -13,7 +13,7 @@ use crate::plan::RequestInfo;
 use crate::wire::{Ask, FrameWriter};
 
 /// The state of one connection.
-pub struct ConnState {
+pub(crate) struct ConnState {
     /// Number among all connections of the benchmark run; part of the names of the znodes it creates.
     pub conn: u32,
     /// Requests it has issued.
@@ -27,7 +27,7 @@ pub struct ConnState {
 }
 
 impl ConnState {
-    pub fn new(conn: u32) -> ConnState {
+    pub(crate) fn new(conn: u32) -> ConnState {
         ConnState { conn, step: 0, names_generated: 0, pools: Vec::new(), path: Vec::new() }
     }
 }
@@ -41,14 +41,14 @@ enum ZnodeRef {
 
 impl Mix {
     /// The first state of connection `conn`: no znode is created yet.
-    pub fn new_conn_state(&self, conn: u32) -> ConnState {
+    pub(crate) fn new_conn_state(&self, conn: u32) -> ConnState {
         ConnState { pools: vec![Vec::new(); self.pools], ..ConnState::new(conn) }
     }
 
     /// Appends the connection's next request to `out`, and returns its kind.
     // Not inlined, so that `Plan::next` stays small for the template workloads.
     #[inline(never)]
-    pub fn next(&self, rng: &mut SplitMix64, state: &mut ConnState, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
+    pub(crate) fn next(&self, rng: &mut SplitMix64, state: &mut ConnState, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
         // A request is unavailable only while its pools are empty. But every pool is filled by some create in the mix,
         // and a create is always available. So `draw` always finds a request.
         let chosen = self.requests.draw(rng, state).expect("a request that can be asked");

@@ -11,7 +11,7 @@ use super::yaml::{self, Node};
 /// znodes. After an error reply it continues, and fails at the end.
 const IGNORED_KEYS: &[&str] = &["name", "report_delay", "continue_on_error", "use_remove_recursive", "output"];
 
-pub fn parse(text: &str) -> Result<Spec, String> {
+pub(crate) fn parse(text: &str) -> Result<Spec, String> {
     let file = yaml::parse(text)?;
     let mut spec = Spec { setup: Vec::new(), requests: Vec::new(), seed: 1, terms: RunDefaults::default() };
     let (mut concurrency, mut depth, mut sessions) = (None, 1, None);

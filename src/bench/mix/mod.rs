@@ -14,16 +14,16 @@
 //! draw          the next request of a connection
 //! ```
 
-pub mod clickhouse;
+pub(crate) mod clickhouse;
 mod compile;
 mod draw;
-pub mod keeper_bench;
+pub(crate) mod keeper_bench;
 mod setup;
-pub mod spec;
+pub(crate) mod spec;
 mod yaml;
 
-pub use compile::Mix;
-pub use draw::ConnState;
+pub(crate) use compile::Mix;
+pub(crate) use draw::ConnState;
 
 #[cfg(test)]
 mod tests;

@@ -11,15 +11,15 @@ use super::spec::{SetupNode, Size, Source, Text};
 use crate::plan::{self};
 
 /// The characters in keeper-bench's names and random values.
-pub const LETTERS: &[u8; 62] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
+pub(super) const LETTERS: &[u8; 62] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-pub struct Znode {
+pub(crate) struct Znode {
     pub path: String,
     pub data: Vec<u8>,
 }
 
 /// The znodes to create, parents first, with their indexes by path and by `Source`.
-pub struct Setup {
+pub(super) struct Setup {
     root: String,
     rng: SplitMix64,
     pub znodes: Vec<Znode>,
@@ -31,7 +31,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    pub fn new(root: &str, nodes: &[SetupNode], seed: u64) -> Setup {
+    pub(super) fn new(root: &str, nodes: &[SetupNode], seed: u64) -> Setup {
         let (znodes, index_by_path, indexes_by_source) = Default::default();
         let mut setup = Setup { root: root.into(), rng: SplitMix64(seed), znodes, index_by_path, indexes_by_source };
         for node in nodes {
@@ -68,7 +68,7 @@ impl Setup {
     }
 
     /// Returns the index of `path` in `znodes`. Adds the znode and its ancestors if they are missing.
-    pub fn index_or_insert(&mut self, path: &str) -> u32 {
+    pub(super) fn index_or_insert(&mut self, path: &str) -> u32 {
         if let Some(number) = self.index_by_path.get(path) {
             return *number;
         }
@@ -84,7 +84,7 @@ impl Setup {
     }
 
     /// The indexes of the znodes that match `source` at the start of the benchmark run.
-    pub fn matching_indexes(&mut self, source: &Source) -> Vec<u32> {
+    pub(super) fn matching_indexes(&mut self, source: &Source) -> Vec<u32> {
         match source {
             Source::Path(path) => vec![self.index_or_insert(path)],
             Source::ChildrenOf(_) | Source::Tagged(_) => {

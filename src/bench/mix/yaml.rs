@@ -6,20 +6,20 @@
 use saphyr_parser::{Event, Parser};
 
 #[derive(Clone, PartialEq, Debug)]
-pub struct Node {
+pub(super) struct Node {
     pub line: usize,
     pub value: Value,
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub enum Value {
+pub(super) enum Value {
     Scalar(String),
     List(Vec<Node>),
     Map(Vec<(String, Node)>),
 }
 
 /// Reads one document.
-pub fn parse(text: &str) -> Result<Node, String> {
+pub(super) fn parse(text: &str) -> Result<Node, String> {
     let mut events = Vec::new();
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|e| format!("invalid YAML: {e}"))?;
@@ -66,12 +66,12 @@ fn node<'a>((line, event): (usize, Event<'a>), rest: &mut Events<'a>) -> Result<
 }
 
 impl Node {
-    pub fn error(&self, what: &str) -> String {
+    pub(super) fn error(&self, what: &str) -> String {
         format!("line {}: {what}", self.line)
     }
 
     /// The entries of a mapping. Here and below, `what` is the node's key, for error messages.
-    pub fn pairs(&self, what: &str) -> Result<&[(String, Node)], String> {
+    pub(super) fn pairs(&self, what: &str) -> Result<&[(String, Node)], String> {
         match &self.value {
             Value::Map(pairs) => Ok(pairs),
             // A key without a value is an empty mapping.
@@ -81,30 +81,30 @@ impl Node {
     }
 
     /// The values of one key: the items of a list, or else the node alone.
-    pub fn items(&self) -> &[Node] {
+    pub(super) fn items(&self) -> &[Node] {
         match &self.value {
             Value::List(items) => items,
             _ => std::slice::from_ref(self),
         }
     }
 
-    pub fn text(&self, what: &str) -> Result<&str, String> {
+    pub(super) fn text(&self, what: &str) -> Result<&str, String> {
         match &self.value {
             Value::Scalar(text) => Ok(text),
             _ => Err(self.error(&format!("`{what}` must be a single value"))),
         }
     }
 
-    pub fn parse<T: std::str::FromStr>(&self, what: &str, kind: &str) -> Result<T, String> {
+    pub(super) fn parse<T: std::str::FromStr>(&self, what: &str, kind: &str) -> Result<T, String> {
         let text = self.text(what)?;
         text.parse().map_err(|_| self.error(&format!("`{what}: {text}` is not a {kind}")))
     }
 
-    pub fn number(&self, what: &str) -> Result<u64, String> {
+    pub(super) fn number(&self, what: &str) -> Result<u64, String> {
         self.parse(what, "whole number")
     }
 
-    pub fn probability(&self, what: &str) -> Result<f64, String> {
+    pub(super) fn probability(&self, what: &str) -> Result<f64, String> {
         let share: f64 = self.parse(what, "number")?;
         if (0.0..=1.0).contains(&share) {
             Ok(share)

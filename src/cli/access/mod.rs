@@ -8,16 +8,16 @@ use ringkeeper_config::Config;
 use ringkeeper_tools::access::{RefusalsArgs, SuggestArgs};
 use ringkeeper_wire::base::{Acl, Perms};
 
-pub use add_user::run as add_user;
+pub(crate) use add_user::run as add_user;
 
 #[derive(Debug, Args)]
-pub struct AccessArgs {
+pub(crate) struct AccessArgs {
     #[command(subcommand)]
     pub task: Task,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Task {
+pub(crate) enum Task {
     /// Add a digest user to an access file, or change a user's password.
     AddUser(add_user::AddUserArgs),
     /// Show who was refused by the access rules, or would be in report mode or by the candidate rules, on all members.
@@ -27,7 +27,7 @@ pub enum Task {
 }
 
 /// The rules for `check-config`, without hashes.
-pub fn rule_lines(config: &Config) -> Vec<String> {
+pub(crate) fn rule_lines(config: &Config) -> Vec<String> {
     let entry = |Acl { perms, id }: &Acl| {
         let name = id.id.split_once(':').filter(|_| id.scheme == "digest").map_or(&*id.id, |(user, _)| user);
         format!("{}:{name}:{}", id.scheme, Perms::letters(*perms))

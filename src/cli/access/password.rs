@@ -12,7 +12,7 @@ use rustix::termios::{self, LocalModes, OptionalActions};
 const PASSWORD_VARIABLE: &str = "RINGKEEPER_PASSWORD";
 const BYTES_MAX: usize = 4096;
 
-pub fn get(file: Option<&Path>) -> Result<String, String> {
+pub(super) fn get(file: Option<&Path>) -> Result<String, String> {
     // Errors do not show the file's name, because the user may have passed the password itself as `--password-file`.
     let (source, password) = match (file, env::var_os(PASSWORD_VARIABLE).filter(|it| !it.is_empty())) {
         (Some(file), _) => ("--password-file", File::open(file).and_then(read)),

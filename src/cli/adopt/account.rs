@@ -8,7 +8,7 @@ use super::host::output;
 use super::units::{self, RINGKEEPER_UNIT};
 
 #[derive(Clone)]
-pub struct Account {
+pub(super) struct Account {
     pub name: String,
     pub user: u32,
     pub group: u32,
@@ -24,7 +24,7 @@ fn entry(database: &str, key: &str) -> Option<Vec<String>> {
 
 impl Account {
     /// Looks up a user by name or by number.
-    pub fn find(user: &str) -> Option<Account> {
+    pub(super) fn find(user: &str) -> Option<Account> {
         let [name, _, user, group, _, home, ..] = &entry("passwd", user)?[..] else { return None };
         let groups = output(Command::new("id").args(["-G", "--", name])).unwrap_or_default();
         Some(Account {
@@ -37,7 +37,7 @@ impl Account {
     }
 
     /// The user of ringkeeper's unit, with the groups that the unit adds.
-    pub fn of_service(default: &str) -> Result<Account, String> {
+    pub(super) fn of_service(default: &str) -> Result<Account, String> {
         let user = Some(units::property(RINGKEEPER_UNIT, "User"))
             .filter(|it| !it.is_empty())
             .unwrap_or_else(|| default.into());
@@ -59,11 +59,11 @@ impl Account {
     }
 
     /// `permission` is an option of `test`, such as `-r`.
-    pub fn has_permission(&self, permission: &str, path: &Path) -> bool {
+    pub(super) fn has_permission(&self, permission: &str, path: &Path) -> bool {
         output(self.command("test").arg(permission).arg(path)).is_ok()
     }
 
-    pub fn read(&self, file: &Path) -> Result<Vec<u8>, String> {
+    pub(super) fn read(&self, file: &Path) -> Result<Vec<u8>, String> {
         match self.command("cat").arg("--").arg(file).output() {
             Ok(done) if done.status.success() => Ok(done.stdout),
             Ok(_) => Err(format!("the server's user {} cannot read {}", self.name, file.display())),

@@ -29,7 +29,7 @@ use super::units::{self, IGNORE_DEPENDENCIES, RINGKEEPER_UNIT, systemctl};
 use super::{Outcome, at};
 
 /// Returns this host to Apache from any phase of the migration. An interrupted attempt continues at the recorded phase.
-pub fn back(host: &mut Host) -> Outcome {
+pub(super) fn back(host: &mut Host) -> Outcome {
     let mut quorum = Quorum::MayBeMissing;
     if !matches!(host.record.phase, Phase::Exported(_)) {
         let has_moved = host.has_moved()?;
@@ -69,7 +69,7 @@ pub fn back(host: &mut Host) -> Outcome {
 }
 
 /// Whether any file in Apache's data directories, except the blocker file, was modified after `time`.
-pub fn has_written_since(host: &Host, time: SystemTime) -> bool {
+pub(super) fn has_written_since(host: &Host, time: SystemTime) -> bool {
     let files = host.apache_dirs().into_iter().flat_map(fs::read_dir).flatten().flatten();
     files
         .filter(|it| it.file_name() != blocker::NAME)
@@ -77,7 +77,7 @@ pub fn has_written_since(host: &Host, time: SystemTime) -> bool {
 }
 
 /// Fails if Apache has run since the import, because each server may then have data that the other lacks.
-pub fn fail_if_apache_ran_again(host: &Host) -> Result<(), String> {
+pub(super) fn fail_if_apache_ran_again(host: &Host) -> Result<(), String> {
     let imported_at = fs::metadata(host.import_flag()).and_then(|it| it.modified()).map_err(at(&host.import_flag()))?;
     if has_written_since(host, imported_at) {
         let [snapshot_dir, _] = host.ringkeeper_dirs();

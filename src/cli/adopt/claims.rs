@@ -15,14 +15,14 @@ use super::record::{self, Phase, Record};
 use super::units::{self, RINGKEEPER_UNIT, RINGKEEPER_USER};
 
 /// Whether a migration, a server or mkfs creates this entry in a data directory.
-pub fn is_ringkeeper_entry(name: &str) -> bool {
+pub(super) fn is_ringkeeper_entry(name: &str) -> bool {
     ["ringkeeper", "myid", "imported", "initialize", "lost+found"].contains(&name)
         || name.strip_prefix("ringkeeper.").is_some_and(|suffix| suffix.parse::<u64>().is_ok())
         || [TEMPORARY_PREFIX, "zookeeper_audit.log"].iter().any(|it| name.starts_with(it))
 }
 
 /// The reasons why `prepare` must not change the owner and mode of the plan's directories.
-pub fn directory_conflicts(args: &AdoptArgs, apache: &Installation) -> Vec<String> {
+pub(super) fn directory_conflicts(args: &AdoptArgs, apache: &Installation) -> Vec<String> {
     let apache_dirs = [&apache.data_dir, &apache.log_dir, &apache.zoo_cfg.with_file_name("")].map(|it| resolved(it));
     let service_user = Account::find(RINGKEEPER_USER).map(|it| it.user);
     let conflict_in = |dir: &Path| {
@@ -61,7 +61,7 @@ pub fn directory_conflicts(args: &AdoptArgs, apache: &Installation) -> Vec<Strin
 }
 
 /// The reason why this plan must not touch ringkeeper's unit or its zoo.cfg.
-pub fn service_conflict(args: &AdoptArgs, record: &Record) -> Option<String> {
+pub(super) fn service_conflict(args: &AdoptArgs, record: &Record) -> Option<String> {
     let planned_zoo_cfg = args.zoo_cfg();
     // A migration of another Apache server is already using this configuration directory.
     if record.phase != Phase::Apache

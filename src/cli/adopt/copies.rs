@@ -80,11 +80,11 @@ fn read_as_service(current_user: &Account, file: &Path) -> Result<Vec<u8>, Strin
     current_user.read(file).or_else(|why| Account::find(RINGKEEPER_USER).and_then(|it| it.read(file).ok()).ok_or(why))
 }
 
-pub fn read_config(zoo_cfg: &Path, current_user: &Account) -> Result<Config, String> {
+pub(super) fn read_config(zoo_cfg: &Path, current_user: &Account) -> Result<Config, String> {
     assemble(&Request::file(zoo_cfg), current_user).map_err(|error| error.to_string())
 }
 
-pub struct Copies<'a> {
+pub(super) struct Copies<'a> {
     /// ringkeeper's configuration directory, which receives the copies.
     config_dir: &'a Path,
     /// The server's user now. Files are read with its rights, because it can edit zoo.cfg.
@@ -98,7 +98,7 @@ pub struct Copies<'a> {
 }
 
 impl<'a> Copies<'a> {
-    pub fn new(
+    pub(super) fn new(
         config_dir: &'a Path,
         current_user: &'a Account,
         final_user: &'a Account,
@@ -116,7 +116,7 @@ impl<'a> Copies<'a> {
 
     /// Makes the copies. Returns the new contents of zoo.cfg and the flag scripts, for those that must change.
     /// zoo.cfg comes first. A setting that moves there from a script is then not lost if the writing is interrupted.
-    pub fn make(&mut self, config: &Config) -> Result<Vec<(PathBuf, Vec<u8>)>, String> {
+    pub(super) fn make(&mut self, config: &Config) -> Result<Vec<(PathBuf, Vec<u8>)>, String> {
         let zoo_cfg = self.config_dir.join("zoo.cfg");
         let flags = jvm::flags(Some(self.config_dir), self.current_user);
         let old_flags = BTreeMap::from_iter(flags.definitions.into_iter().map(|it| (it.key, it.value)));

@@ -10,19 +10,19 @@ use super::installation::Installation;
 use super::record::{Phase, Record};
 use super::{AdoptArgs, finish};
 
-pub const DATA_DIR: &str = "/var/lib/ringkeeper";
+pub(super) const DATA_DIR: &str = "/var/lib/ringkeeper";
 
 /// The unit's sandbox hides these directories, or a reboot empties them.
 const TEMPORARY_DIRS: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev"];
 
 /// The path without symbolic links. Its last components need not exist.
-pub fn resolved(path: &Path) -> PathBuf {
+pub(super) fn resolved(path: &Path) -> PathBuf {
     let resolve_from = |base: &Path| Some(base.canonicalize().ok()?.join(path.strip_prefix(base).ok()?));
     path.ancestors().find_map(resolve_from).unwrap_or_else(|| path.into()).components().collect()
 }
 
 /// Whether deleting `dir` would remove `path`, or a symbolic link that leads to it.
-pub fn is_inside(path: &Path, dir: &Path) -> bool {
+pub(super) fn is_inside(path: &Path, dir: &Path) -> bool {
     path.ancestors().any(|it| resolved(it).starts_with(resolved(dir)))
 }
 
@@ -31,7 +31,7 @@ fn device(path: &Path) -> Option<u64> {
 }
 
 /// The `dataDir` and `dataLogDir` of a zoo.cfg.
-pub fn configured(zoo_cfg: &Path) -> Option<[PathBuf; 2]> {
+pub(crate) fn configured(zoo_cfg: &Path) -> Option<[PathBuf; 2]> {
     let text = std::fs::read(zoo_cfg).ok()?;
     let directory = |key| value_in(&text, key).map(|it| PathBuf::from(it.trim()));
     Some([directory("dataDir")?, directory("dataLogDir").or_else(|| directory("dataDir"))?])
@@ -51,7 +51,7 @@ fn new_dir_on_same_disk(dir: &Path, apache: &Installation) -> Option<PathBuf> {
 }
 
 /// Fills in the directories that the operator has not given.
-pub fn choose(args: &AdoptArgs, apache: &Installation, record: &Record) -> AdoptArgs {
+pub(super) fn choose(args: &AdoptArgs, apache: &Installation, record: &Record) -> AdoptArgs {
     // If an earlier attempt has begun the migration, reuse the directories in the zoo.cfg that it wrote.
     // If the operator gives `--data-dir`, reuse them only if dataDir and dataLogDir both equal that option.
     let in_use = configured(&args.zoo_cfg())
@@ -72,7 +72,7 @@ pub fn choose(args: &AdoptArgs, apache: &Installation, record: &Record) -> Adopt
 }
 
 /// Warns of each directory that is on another file system than Apache's data, or that would be removed with Apache.
-pub fn warnings(args: &AdoptArgs, apache: &Installation) -> Vec<String> {
+pub(super) fn warnings(args: &AdoptArgs, apache: &Installation) -> Vec<String> {
     let ours = [("snapshots", "--data-dir", &*args.data_dir), ("journal", "--data-log-dir", args.journal_dir())];
     let removed_dirs = finish::removed_with_apache(&apache.zoo_cfg, apache.launch.as_ref());
     let mut found = Vec::new();

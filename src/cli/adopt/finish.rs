@@ -30,7 +30,7 @@ use super::units::{self, IGNORE_DEPENDENCIES, RINGKEEPER_UNIT, RINGKEEPER_USER, 
 use super::{AdoptArgs, Outcome};
 
 /// The settings whose files change while the server runs, so that a copy cannot replace them.
-pub const RUNTIME_PATH_KEYS: [&str; 4] = ["dataDir", "dataLogDir", "oraclePath", "ringkeeper.auditFile"];
+pub(super) const RUNTIME_PATH_KEYS: [&str; 4] = ["dataDir", "dataLogDir", "oraclePath", "ringkeeper.auditFile"];
 
 struct Finish {
     args: AdoptArgs,
@@ -45,7 +45,7 @@ struct Finish {
 }
 
 /// The directories that disappear with Apache's package, its unpacked archive or its user.
-pub fn removed_with_apache(zoo_cfg: &Path, launch: Option<&Launch>) -> Vec<PathBuf> {
+pub(super) fn removed_with_apache(zoo_cfg: &Path, launch: Option<&Launch>) -> Vec<PathBuf> {
     let mut dirs = Vec::new();
     // Debian's package has this script until it is purged, even after `apt remove`.
     if output(Command::new("dpkg-query").args(["--control-show", "zookeeper", "postrm"])).is_ok() {
@@ -64,7 +64,7 @@ pub fn removed_with_apache(zoo_cfg: &Path, launch: Option<&Launch>) -> Vec<PathB
     dirs
 }
 
-pub fn finish(args: AdoptArgs) -> Outcome {
+pub(super) fn finish(args: AdoptArgs) -> Outcome {
     let (_lock, record) = lock_record(&args)?;
     if record.phase != Phase::Finished {
         let (mut step, config) = Finish::open(args, record)?;

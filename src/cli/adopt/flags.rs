@@ -13,7 +13,7 @@ use super::process::{Launch, flags_file};
 const JAVA_ONLY_RESTRICTIONS: [&str; 2] = ["java.security.manager", "com.sun.net.ssl.checkRevocation"];
 
 #[derive(Default)]
-pub struct Flags {
+pub(super) struct Flags {
     /// The `-D` properties to carry over. Includes those that are not settings, because a JAAS file may refer to them.
     pub definitions: BTreeMap<String, String>,
     /// The names of the flags that ringkeeper reads as settings.
@@ -27,19 +27,19 @@ pub struct Flags {
 }
 
 /// Whether ringkeeper knows this property, and does not ignore it as irrelevant.
-pub fn is_setting(name: &str) -> bool {
+pub(super) fn is_setting(name: &str) -> bool {
     keys::in_flags(name).is_some_and(|(key, ..)| !matches!(key.class, Class::Pointless(..)))
 }
 
 /// The absolute form of a setting that names a file by a relative path.
-pub fn absolute_file(key: &str, value: &str, directory: &Path) -> Option<String> {
+pub(super) fn absolute_file(key: &str, value: &str, directory: &Path) -> Option<String> {
     let names_file = [".location", "Path", "login.config", "krb5.conf"].iter().any(|ending| key.ends_with(ending));
     let file = directory.join(value);
     (names_file && !value.starts_with('/') && file.is_file()).then(|| file.display().to_string())
 }
 
 impl Flags {
-    pub fn of(launch: &Launch) -> Flags {
+    pub(super) fn of(launch: &Launch) -> Flags {
         let mut flags = Flags::default();
         for flag in &launch.flags {
             if let Some(loss) = jvm::lost_monitoring(flag) {
@@ -80,13 +80,13 @@ impl Flags {
     }
 
     /// The value of SERVER_JVMFLAGS.
-    pub fn line(&self) -> String {
+    pub(super) fn line(&self) -> String {
         let words = self.definitions.iter().map(|(name, value)| format!("-D{name}={value}"));
         Vec::from_iter(words.filter(|flag| !flag.contains(char::is_whitespace))).join(" ")
     }
 
     /// The settings whose values contain whitespace, with their zoo.cfg keys. [`Flags::line`] cannot hold them.
-    pub fn settings_with_spaces(&self) -> impl Iterator<Item = (String, String)> {
+    pub(super) fn settings_with_spaces(&self) -> impl Iterator<Item = (String, String)> {
         let settings_with_spaces = self.definitions.iter().filter(|(_, value)| value.contains(char::is_whitespace));
         settings_with_spaces.filter_map(|(name, value)| Some((keys::in_flags(name)?.1, value.clone())))
     }

@@ -30,7 +30,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The step `prepare`: writes ringkeeper's configuration and checks it, while Apache keeps serving. `Phase::Apache`
 /// means that no step has touched Apache's service yet.
-pub fn prepare(host: &mut Host) -> Outcome {
+pub(super) fn prepare(host: &mut Host) -> Outcome {
     if host.has_moved()? {
         return Err("this host has moved to ringkeeper already, so `prepare` has changed nothing".to_owned().into());
     }
@@ -219,7 +219,7 @@ fn has_moved(host: &Host) -> Result<bool, String> {
     host.has_moved()
 }
 
-pub fn stop(host: &mut Host) -> Outcome {
+pub(super) fn stop(host: &mut Host) -> Outcome {
     if has_moved(host)? {
         outln!("This host has moved.");
         return Ok(());
@@ -229,7 +229,7 @@ pub fn stop(host: &mut Host) -> Outcome {
 }
 
 /// The step `move`: like `stop` and `start`, but first waits until the quorum can do without this member.
-pub fn move_member(host: &mut Host) -> Outcome {
+pub(super) fn move_member(host: &mut Host) -> Outcome {
     if !has_moved(host)? {
         if !host.apache.has_three_or_more_voters() {
             return Err("`move` needs at least three voters: run the steps `stop` and `start` instead"
@@ -293,7 +293,7 @@ fn refuse_running_apache(host: &Host, advice: &str) -> Result<(), String> {
 
 /// The step `start`: imports the data if necessary, starts ringkeeper, and waits until it serves. `quorum` says whether
 /// the other members are known to be running.
-pub fn start(host: &mut Host, quorum: Quorum) -> Outcome {
+pub(super) fn start(host: &mut Host, quorum: Quorum) -> Outcome {
     if has_moved(host)? {
         outln!("This host has moved.");
         super::back::fail_if_apache_ran_again(host)?;

@@ -16,9 +16,9 @@ use super::record::{Phase, Record};
 use super::{AdoptArgs, Outcome, Step, absolute, at};
 
 /// See [`Host::import_flag`].
-pub const IMPORT_FLAG_NAME: &str = "imported";
+pub(super) const IMPORT_FLAG_NAME: &str = "imported";
 
-pub struct Host {
+pub(super) struct Host {
     pub args: AdoptArgs,
     pub apache: Installation,
     /// The progress of the migration, saved between steps.
@@ -30,7 +30,7 @@ pub struct Host {
 }
 
 impl Host {
-    pub fn open(mut args: AdoptArgs) -> Outcome<Host> {
+    pub(super) fn open(mut args: AdoptArgs) -> Outcome<Host> {
         let (lock, record) = lock_record(&args)?;
         // `start` is allowed too, because it brings ringkeeper back after a failed `back`.
         if record.phase == Phase::Finished && !matches!(args.step, Some(Step::Back | Step::Start)) {
@@ -49,22 +49,22 @@ impl Host {
         Ok(Host { args, apache, record, working_directory, _config_dir_lock: lock })
     }
 
-    pub fn save_phase(&mut self, phase: Phase) -> Result<(), String> {
+    pub(super) fn save_phase(&mut self, phase: Phase) -> Result<(), String> {
         self.record.phase = phase;
         self.record.save(&self.args.config_dir)
     }
 
     /// The command with which the operator runs `step` of the plan.
-    pub fn command(&self, step: &str) -> String {
+    pub(super) fn command(&self, step: &str) -> String {
         let plan = self.args.plan.as_deref().unwrap_or_default();
         format!("sh {} {step}", shlex::try_quote(plan).unwrap_or_default())
     }
 
-    pub fn zoo_cfg(&self) -> PathBuf {
+    pub(super) fn zoo_cfg(&self) -> PathBuf {
         self.args.zoo_cfg()
     }
 
-    pub fn check_directories(&self, Config { journal, .. }: &Config) -> Result<(), String> {
+    pub(super) fn check_directories(&self, Config { journal, .. }: &Config) -> Result<(), String> {
         if journal.data_dir == self.args.data_dir && journal.data_log_dir == self.args.journal_dir() {
             return Ok(());
         }
@@ -74,28 +74,28 @@ impl Host {
     }
 
     /// The directories of ringkeeper's snapshots and of its journal. They may be the same.
-    pub fn ringkeeper_dirs(&self) -> [PathBuf; 2] {
+    pub(super) fn ringkeeper_dirs(&self) -> [PathBuf; 2] {
         [&*self.args.data_dir, self.args.journal_dir()].map(|it| it.join("ringkeeper"))
     }
 
-    pub fn apache_dirs(&self) -> [PathBuf; 2] {
+    pub(super) fn apache_dirs(&self) -> [PathBuf; 2] {
         self.apache.dirs()
     }
 
     /// The directory that gets the blocker: the one with Apache's logs.
-    pub fn blocker_dir(&self) -> PathBuf {
+    pub(super) fn blocker_dir(&self) -> PathBuf {
         let [_, logs] = self.apache_dirs();
         logs
     }
 
     /// The file that shows that ringkeeper has the newest data. It is created after the import, and removed on a return
     /// to Apache. All releases use the same name.
-    pub fn import_flag(&self) -> PathBuf {
+    pub(super) fn import_flag(&self) -> PathBuf {
         self.args.data_dir.join(IMPORT_FLAG_NAME)
     }
 
     /// Whether the data has been imported. Fails if the record says that it has, but the flag file is missing.
-    pub fn has_moved(&self) -> Result<bool, String> {
+    pub(super) fn has_moved(&self) -> Result<bool, String> {
         let is_marked = self.import_flag().exists();
         if matches!(self.record.phase, Phase::Moved | Phase::Finished) && !is_marked {
             let flag_file = self.import_flag();
@@ -107,25 +107,25 @@ impl Host {
         Ok(is_marked)
     }
 
-    pub fn apache_process(&self) -> Option<Process> {
+    pub(super) fn apache_process(&self) -> Option<Process> {
         Process::apache_with(&self.apache.zoo_cfg).map(|(process, _)| process)
     }
 
-    pub fn ringkeeper_process(&self) -> Option<Process> {
+    pub(super) fn ringkeeper_process(&self) -> Option<Process> {
         server_using_data_dir(&self.args.data_dir)
     }
 
-    pub fn has_stopped_apache(&self) -> bool {
+    pub(super) fn has_stopped_apache(&self) -> bool {
         ![Phase::Apache, Phase::Finished].contains(&self.record.phase) && self.apache_process().is_none()
     }
 
-    pub fn await_ok_to_stop(&self) -> Result<(), String> {
+    pub(super) fn await_ok_to_stop(&self) -> Result<(), String> {
         await_ok_to_stop(&self.args.member, &self.working_directory)
     }
 }
 
 /// Locks the configuration directory and loads the record of progress. The lock lasts while the returned file is open.
-pub fn lock_record(args: &AdoptArgs) -> Result<(File, Record), String> {
+pub(super) fn lock_record(args: &AdoptArgs) -> Result<(File, Record), String> {
     if !rustix::process::geteuid().is_root() {
         return Err("run the steps of the plan as root".to_owned());
     }
@@ -138,13 +138,13 @@ pub fn lock_record(args: &AdoptArgs) -> Result<(File, Record), String> {
 }
 
 /// Finds the ringkeeper process that has this data directory's lock file open, even if it is not serving.
-pub fn server_using_data_dir(data_dir: &Path) -> Option<Process> {
+pub(super) fn server_using_data_dir(data_dir: &Path) -> Option<Process> {
     let lock = data_dir.join("ringkeeper/lock");
     Process::all().find(|it| it.has_open(&lock))
 }
 
 /// Waits until the ensemble would keep its quorum without `member`, by running `ringkeeper ok-to-stop`.
-pub fn await_ok_to_stop(member: &str, working_directory: &Path) -> Result<(), String> {
+pub(super) fn await_ok_to_stop(member: &str, working_directory: &Path) -> Result<(), String> {
     let mut command = Command::new("/proc/self/exe");
     command.args(["ok-to-stop", "--wait", "--server", member]).current_dir(working_directory);
     match ringkeeper_sys::process::bind_to_parent(&mut command).status() {
@@ -155,43 +155,43 @@ pub fn await_ok_to_stop(member: &str, working_directory: &Path) -> Result<(), St
 }
 
 /// Runs a command and returns its standard output. If the command fails, the error holds both of its output streams.
-pub fn output(command: &mut Command) -> Result<String, String> {
+pub(super) fn output(command: &mut Command) -> Result<String, String> {
     let done = command.output().map_err(|error| format!("cannot run {}: {error}", command.get_program().display()))?;
     let [text, errors] = [done.stdout, done.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
     if done.status.success() { Ok(text.trim().to_owned()) } else { Err((text + &errors).trim().to_owned()) }
 }
 
-pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
+pub(super) fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
     let draft = Draft::fresh(path).map_err(at(path))?;
     draft.file().set_permissions(Permissions::from_mode(mode)).and_then(|()| draft.finish_with(bytes)).map_err(at(path))
 }
 
 /// As [`write()`], for a file that must never be seen with another owner.
-pub fn write_as(owner: &Account, path: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
+pub(super) fn write_as(owner: &Account, path: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
     let draft = Draft::fresh(path).map_err(at(path))?;
     std::os::unix::fs::fchown(draft.file(), Some(owner.user), Some(owner.group)).map_err(at(path))?;
     draft.file().set_permissions(Permissions::from_mode(mode)).and_then(|()| draft.finish_with(bytes)).map_err(at(path))
 }
 
-pub fn remove(file: &Path) -> Result<(), String> {
+pub(super) fn remove(file: &Path) -> Result<(), String> {
     match durable::remove(file) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(at(file)(error)),
         _ => Ok(()),
     }
 }
 
-pub fn with_suffix(dir: &Path, suffix: i64) -> PathBuf {
+pub(super) fn with_suffix(dir: &Path, suffix: i64) -> PathBuf {
     dir.with_extension(suffix.to_string())
 }
 
 /// A suffix that is unused for all of these directories: the Unix time in seconds, incremented if necessary.
-pub fn unused_timestamp_suffix(dirs: &[PathBuf]) -> i64 {
+pub(super) fn unused_timestamp_suffix(dirs: &[PathBuf]) -> i64 {
     let now = ringkeeper_sys::clock::now().wall.0 / 1000;
     (now..i64::MAX).find(|it| dirs.iter().all(|dir| !with_suffix(dir, *it).exists())).unwrap_or(now)
 }
 
 /// Renames a directory by adding `suffix`, unless an earlier attempt has done so.
-pub fn set_aside(dir: &Path, suffix: i64) -> Result<(), String> {
+pub(super) fn set_aside(dir: &Path, suffix: i64) -> Result<(), String> {
     let renamed = with_suffix(dir, suffix);
     if dir.exists() && !renamed.exists() { durable::rename(dir, &renamed).map_err(at(dir)) } else { Ok(()) }
 }
@@ -199,7 +199,7 @@ pub fn set_aside(dir: &Path, suffix: i64) -> Result<(), String> {
 /// Completes a directory that an import or export has written. Copies the epoch files from the old directory `source`,
 /// so that the member does not forget which epoch it has accepted. Then gives the files to the owner of
 /// `owner_reference`.
-pub fn copy_epochs_and_owner(dir: &Path, source: &Path, owner_reference: &Path) -> Result<(), String> {
+pub(super) fn copy_epochs_and_owner(dir: &Path, source: &Path, owner_reference: &Path) -> Result<(), String> {
     for name in ["acceptedEpoch", "currentEpoch"] {
         let file = source.join(name);
         if file.exists() {
@@ -211,6 +211,6 @@ pub fn copy_epochs_and_owner(dir: &Path, source: &Path, owner_reference: &Path) 
 }
 
 /// Gives `dir` and its contents the owner and group of `owner_reference`.
-pub fn copy_owner(dir: &Path, owner_reference: &Path) -> Result<(), String> {
+pub(super) fn copy_owner(dir: &Path, owner_reference: &Path) -> Result<(), String> {
     output(Command::new("chown").args(["-R", "--reference"]).args([owner_reference, dir])).map(drop)
 }

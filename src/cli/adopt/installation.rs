@@ -19,7 +19,7 @@ use super::{AdoptArgs, absolute, at, quoted};
 
 const SCRIPTS: [&str; 2] = ["java.env", "zookeeper-env.sh"];
 
-pub struct Installation {
+pub(super) struct Installation {
     pub zoo_cfg: PathBuf,
     pub config: Config,
     /// `None` unless Apache is running.
@@ -53,11 +53,11 @@ impl Outside for WithFlags<'_> {
     }
 }
 
-pub fn client_port(config: &Config) -> Option<SocketAddr> {
+pub(super) fn client_port(config: &Config) -> Option<SocketAddr> {
     config.client.client_addr.or(config.client.secure.addr)
 }
 
-pub fn has_three_or_more_voters(config: &Config) -> bool {
+pub(super) fn has_three_or_more_voters(config: &Config) -> bool {
     let member_list = config.ensemble.iter().flat_map(|it| it.members.values());
     member_list.filter(|it| it.role == Role::Participant).count() > 2
 }
@@ -70,7 +70,7 @@ fn is_flag_only_in_apache(key: &str) -> bool {
 
 impl Installation {
     /// Finds Apache's process and configuration. Also changes to its working directory, so that relative paths resolve.
-    pub fn find(zoo_cfg: &Path, last_seen: Option<Launch>) -> Outcome<Installation> {
+    pub(super) fn find(zoo_cfg: &Path, last_seen: Option<Launch>) -> Outcome<Installation> {
         let find_by_client_port = || {
             let process = Process::listening_on(client_port(&Config::inspect(&Request::file(zoo_cfg)).ok()?)?)?;
             Some((process, process.launch()?))
@@ -104,26 +104,26 @@ impl Installation {
         Ok(Installation { zoo_cfg, config, process, launch, flags, data_dir, log_dir })
     }
 
-    pub fn has_three_or_more_voters(&self) -> bool {
+    pub(super) fn has_three_or_more_voters(&self) -> bool {
         has_three_or_more_voters(&self.config)
     }
 
-    pub fn version(&self) -> Option<Version> {
+    pub(super) fn version(&self) -> Option<Version> {
         self.launch.as_ref()?.version
     }
 
     /// Whether the new zoo.cfg must turn on host name verification between members, which this Apache does by default.
-    pub fn needs_host_verification(&self) -> bool {
+    pub(super) fn needs_host_verification(&self) -> bool {
         self.version().is_some_and(|it| it.needs_host_verification(&self.config))
     }
 
     /// The directories of Apache's snapshots and of its transaction logs. They may be the same.
-    pub fn dirs(&self) -> [PathBuf; 2] {
+    pub(super) fn dirs(&self) -> [PathBuf; 2] {
         [&self.data_dir, &self.log_dir].map(|it| it.join("version-2"))
     }
 
     /// Returns the path and contents of each configuration file to write for ringkeeper.
-    pub fn generate_config_files(&self, args: &AdoptArgs) -> Result<BTreeMap<PathBuf, Vec<u8>>, String> {
+    pub(super) fn generate_config_files(&self, args: &AdoptArgs) -> Result<BTreeMap<PathBuf, Vec<u8>>, String> {
         let read = |file: &Path| fs::read(file).map_err(at(file));
         let original = read(&self.zoo_cfg)?;
         let mut files = self.scripts(&args.config_dir);

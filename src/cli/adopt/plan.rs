@@ -36,7 +36,7 @@ exec ringkeeper adopt "$apache_cfg" --unit="$apache_unit" --config-dir="$conf" -
 "#;
 
 /// Prints the findings and the script. If anything blocks the migration, omits the steps and returns the obstacles.
-pub fn print(args: &AdoptArgs) -> Outcome {
+pub(super) fn print(args: &AdoptArgs) -> Outcome {
     let record = Record::load(&args.config_dir).unwrap_or_default();
     let last_seen = record.launch.clone();
     let apache = Installation::find(&args.apache, last_seen.filter(|it| is_same_file(&it.zoo_cfg, &args.apache)));
@@ -73,7 +73,7 @@ pub fn print(args: &AdoptArgs) -> Outcome {
     Ok(())
 }
 
-pub fn fail_on_obstacles(obstacles: &[String]) -> Outcome {
+pub(super) fn fail_on_obstacles(obstacles: &[String]) -> Outcome {
     if obstacles.is_empty() {
         return Ok(());
     }
@@ -144,7 +144,7 @@ fn carried_over(apache: &Installation, args: &AdoptArgs) -> Vec<String> {
 }
 
 /// Warns that Apache could not be inspected. Returns `None` if Apache runs, or if a step inspected and then stopped it.
-pub fn not_inspected_warning(apache: &Installation, record: &Record) -> Option<&'static str> {
+pub(super) fn not_inspected_warning(apache: &Installation, record: &Record) -> Option<&'static str> {
     match (apache.process, &apache.launch, record.phase) {
         (None, None, _) => Some(NOT_CHECKED),
         (None, Some(_), Phase::Apache) => Some(NOT_CHECKED_AGAIN),
@@ -214,7 +214,7 @@ fn differences(apache: &Installation) -> Vec<String> {
 }
 
 /// The reasons why the migration cannot proceed. Apache's process is checked only until the data has been imported.
-pub fn obstacles(apache: &Installation, args: &AdoptArgs, record: &Record) -> Vec<String> {
+pub(super) fn obstacles(apache: &Installation, args: &AdoptArgs, record: &Record) -> Vec<String> {
     let mut found: Vec<String> = apache.config.refusals.iter().map(ToString::to_string).collect();
     found.extend_from_slice(&apache.flags.obstacles);
     if !args.data_dir.join("imported").exists() {

@@ -23,7 +23,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Whether a member that has just been started can be expected to find a leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Quorum {
+pub(super) enum Quorum {
     /// The other members are running, so it is a failure if no leader is found.
     Exists,
     /// The other members may be stopped. The operator may start them only after this step, so it must not wait for
@@ -31,13 +31,13 @@ pub enum Quorum {
     MayBeMissing,
 }
 
-pub struct Probe<'a> {
+pub(super) struct Probe<'a> {
     config: &'a Config,
     options: Options,
 }
 
 /// Polls `condition` for at most `limit`, and returns whether it became true.
-pub fn poll_until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
+pub(super) fn poll_until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let started_at = Instant::now();
     while !condition() {
         if started_at.elapsed() > limit {
@@ -58,7 +58,7 @@ fn options_from_environment(server: &str) -> Option<Options> {
 impl Probe<'_> {
     /// If the server has only a TLS port, the probe connects to `member` with the operator's key store and trust store.
     /// If the operator has set none, the probe uses the server's own stores.
-    pub fn new<'a>(config: &'a Config, member: &str) -> Result<Probe<'a>, String> {
+    pub(super) fn new<'a>(config: &'a Config, member: &str) -> Result<Probe<'a>, String> {
         let port = client_port(config).ok_or("the server has no client port")?;
         let mut options = Options::new(&local_address(port).to_string())?;
         if config.client.client_addr.is_none() {
@@ -70,19 +70,19 @@ impl Probe<'_> {
         Ok(Probe { config, options: Options { login: None, connect_timeout: CONNECT_TIMEOUT, ..options } })
     }
 
-    pub fn ask(&self) -> Answer {
+    pub(super) fn ask(&self) -> Answer {
         let server = &self.options.servers[0];
         Answer::of(server, ringkeeper_client::ask(&self.options, server, "srvr"))
     }
 
     /// A member without a leader does not report its version.
-    pub fn version(&self) -> Option<Version> {
+    pub(super) fn version(&self) -> Option<Version> {
         let text = ringkeeper_client::ask(&self.options, &self.options.servers[0], "srvr").ok()?;
         Version::parse(ringkeeper_client::field(&text, "Zookeeper version")?)
     }
 
     /// Whether the server refuses an anonymous client. `None` if three attempts give no clear answer.
-    pub fn requires_login(&self) -> Option<bool> {
+    pub(super) fn requires_login(&self) -> Option<bool> {
         (0..3).find_map(|_| {
             match Client::connect_in_order(&self.options).and_then(|client| client.stat("/", false).wait()) {
                 Err(Error::Login(_) | Error::Refused(ErrorCode::SessionClosedRequireAuth)) => Some(true),
@@ -94,7 +94,7 @@ impl Probe<'_> {
 
     /// Waits until the process that `find` returns has the client port, and serves at `zxid` or later. Returns its mode.
     /// Returns `None`, after printing the reason, if the server runs but cannot be confirmed to serve.
-    pub fn await_serving(
+    pub(super) fn await_serving(
         &self,
         find: impl Fn() -> Option<Process>,
         zxid: Option<Zxid>,

@@ -20,11 +20,11 @@ const SUPERVISORS: [&str; 4] = ["supervisord", "runsv", "s6-supervise", "supervi
 
 /// A running process.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Process(pub i32);
+pub(super) struct Process(pub i32);
 
 /// Everything needed to start an Apache server again. The flags and the environment may contain secrets.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Launch {
+pub(super) struct Launch {
     pub zoo_cfg: PathBuf,
     /// The JVM flags from all sources. Later flags override earlier ones.
     pub flags: Vec<String>,
@@ -52,19 +52,19 @@ pub struct Launch {
     output: PathBuf,
 }
 
-pub fn is_same_file(one: &Path, other: &Path) -> bool {
+pub(super) fn is_same_file(one: &Path, other: &Path) -> bool {
     let identity = |path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
     identity(one).is_some_and(|one| Some(one) == identity(other))
 }
 
 impl Process {
-    pub fn all() -> impl Iterator<Item = Process> {
+    pub(super) fn all() -> impl Iterator<Item = Process> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok().map(Process))
     }
 
     /// The Apache server that was started with this file in our network namespace. It may not be listening yet.
-    pub fn apache_with(zoo_cfg: &Path) -> Option<(Process, Launch)> {
+    pub(super) fn apache_with(zoo_cfg: &Path) -> Option<(Process, Launch)> {
         let in_our_namespace =
             Process::all().filter(|it| is_same_file(&it.path("ns/net"), "/proc/self/ns/net".as_ref()));
         in_our_namespace
@@ -72,14 +72,14 @@ impl Process {
             .find(|(it, launch)| is_same_file(&it.path_in_namespace(&launch.zoo_cfg), zoo_cfg))
     }
 
-    pub fn listening_on(address: SocketAddr) -> Option<Process> {
+    pub(super) fn listening_on(address: SocketAddr) -> Option<Process> {
         let sockets = listeners(address);
         Process::all()
             .take_while(|_| !sockets.is_empty())
             .find(|it| it.open_files().any(|file| sockets.contains(&file)))
     }
 
-    pub fn path(self, name: &str) -> PathBuf {
+    pub(super) fn path(self, name: &str) -> PathBuf {
         format!("/proc/{}/{name}", self.0).into()
     }
 
@@ -88,22 +88,22 @@ impl Process {
         self.path("root").join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    pub fn text(self, name: &str) -> String {
+    pub(super) fn text(self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    pub fn status(self, name: &str) -> String {
+    pub(super) fn status(self, name: &str) -> String {
         field(&self.text("status"), name).unwrap_or_default().to_owned()
     }
 
     /// Whether the process has exited. State `Z` alone only shows that its main thread has, so check the thread count.
-    pub fn has_exited(self) -> bool {
+    pub(super) fn has_exited(self) -> bool {
         let state = self.status("State");
         state.is_empty() || state.starts_with('Z') && self.status("Threads") == "1"
     }
 
     /// A lower bound of the time since the process started.
-    pub fn age(self) -> Option<Duration> {
+    pub(super) fn age(self) -> Option<Duration> {
         const MS_PER_TICK: u64 = 10;
         // Field 22 of /proc/PID/stat is the start time since boot. It is rounded down, so one tick is added below.
         let ticks: u64 = self.text("stat").rsplit(')').next()?.split_whitespace().nth(19)?.parse().ok()?;
@@ -115,12 +115,12 @@ impl Process {
         fs::read_dir(self.path("fd")).into_iter().flatten().flatten().filter_map(|it| fs::read_link(it.path()).ok())
     }
 
-    pub fn has_open(self, file: &Path) -> bool {
+    pub(super) fn has_open(self, file: &Path) -> bool {
         fs::read_dir(self.path("fd")).into_iter().flatten().flatten().any(|it| is_same_file(&it.path(), file))
     }
 
     /// The `version-2` directory of the transaction log that the process has open.
-    pub fn open_log_dir(self) -> Option<PathBuf> {
+    pub(super) fn open_log_dir(self) -> Option<PathBuf> {
         let is_log = |file: &PathBuf| {
             file.file_stem() == Some("log".as_ref()) && file.parent().is_some_and(|it| it.ends_with("version-2"))
         };
@@ -128,7 +128,7 @@ impl Process {
     }
 
     /// The version in the name of the process's open ZooKeeper jar. `None` if its jars have different versions.
-    pub fn jar_version(self) -> Option<Version> {
+    pub(super) fn jar_version(self) -> Option<Version> {
         let of_jar = |file: PathBuf| {
             let name = file.file_name()?.to_str().filter(|it| it.contains(".jar"))?;
             Version::parse(name.strip_prefix("zookeeper-")?)
@@ -166,7 +166,7 @@ impl Process {
     }
 
     /// How the process was started. `None` if it is not an Apache server with a zoo.cfg, or if we may not inspect it.
-    pub fn launch(self) -> Option<Launch> {
+    pub(super) fn launch(self) -> Option<Launch> {
         // An upgrade of Java may have replaced the file.
         let program = PathBuf::from(fs::read_link(self.path("exe")).ok()?.to_str()?.trim_end_matches(" (deleted)"));
         if !program.ends_with("java") {
@@ -215,7 +215,7 @@ impl Process {
     }
 }
 
-pub fn flags_file(word: &str) -> Option<&str> {
+pub(super) fn flags_file(word: &str) -> Option<&str> {
     word.strip_prefix('@').or_else(|| word.strip_prefix("-XX:VMOptionsFile="))
 }
 
@@ -236,22 +236,22 @@ fn split(text: &str) -> Vec<String> {
 }
 
 impl Launch {
-    pub fn variable(&self, name: &str) -> Option<&str> {
+    pub(super) fn variable(&self, name: &str) -> Option<&str> {
         self.environment.iter().find_map(|it| it.to_str()?.strip_prefix(name)?.strip_prefix('='))
     }
 
-    pub fn supervisor(&self) -> Option<&str> {
+    pub(super) fn supervisor(&self) -> Option<&str> {
         self.variable("SUPERVISOR_PROCESS_NAME").map(|_| "supervisord").or(self.supervisor.as_deref())
     }
 
     /// Whether the supervised program consists only of Apache, so that stopping it stops nothing else. The supervisor's
     /// environment variables do not show this, because every descendant inherits them.
-    pub fn is_whole_program(&self) -> bool {
+    pub(super) fn is_whole_program(&self) -> bool {
         self.supervisor.is_some() && !self.has_siblings
     }
 
     /// Asks supervisord to `start` or `stop` Apache, and returns the program's name. `None` without supervisord.
-    pub fn supervisorctl(&self, action: &str) -> Option<Result<String, String>> {
+    pub(super) fn supervisorctl(&self, action: &str) -> Option<Result<String, String>> {
         let name = self.variable("SUPERVISOR_PROCESS_NAME")?;
         let program = format!("{}:{name}", self.variable("SUPERVISOR_GROUP_NAME").unwrap_or(name));
         let mut command = Command::new("supervisorctl");
@@ -267,7 +267,7 @@ impl Launch {
 
     /// Checks that Apache's class path still has a server. An upgrade may have moved Java, or renamed single jars, so
     /// those need not be there.
-    pub fn check_class_path(&self) -> Result<(), String> {
+    pub(super) fn check_class_path(&self) -> Result<(), String> {
         let after_flag = self.words.iter().skip_while(|it| *it != "-cp" && *it != "-classpath").nth(1);
         let Some(class_path) = after_flag.and_then(|it| it.to_str()).or(self.variable("CLASSPATH")) else {
             return Ok(());
@@ -287,14 +287,14 @@ impl Launch {
     }
 
     /// A `krb5.conf` in the JVM's installation, which Java prefers to the system's.
-    pub fn own_krb5_conf(&self) -> Option<PathBuf> {
+    pub(super) fn own_krb5_conf(&self) -> Option<PathBuf> {
         let home = self.program.parent()?.parent()?;
         ["conf", "lib", "jre/lib"].iter().map(|it| home.join(it).join("security/krb5.conf")).find(|file| file.is_file())
     }
 
     /// Starts the server as it ran before, detached from this terminal. Its environment and output file are applied
     /// only after the switch to its user.
-    pub fn start(&self) -> std::io::Result<()> {
+    pub(super) fn start(&self) -> std::io::Result<()> {
         let mut command = Command::new("prlimit");
         command.args([&format!("--nofile={}", self.descriptors), "taskset", "-c", &self.cpus, "setpriv"]);
         command.args([format!("--reuid={}", self.user), format!("--regid={}", self.group)]);
@@ -322,7 +322,7 @@ impl Launch {
 }
 
 /// The listening sockets that overlap with this address, in the form `socket:[INODE]` that /proc/PID/fd uses.
-pub fn listeners(address: SocketAddr) -> Vec<PathBuf> {
+pub(super) fn listeners(address: SocketAddr) -> Vec<PathBuf> {
     let tables = ["tcp", "tcp6"].map(|it| fs::read_to_string(format!("/proc/net/{it}")).unwrap_or_default()).concat();
     let overlaps =
         |ip: IpAddr| ip.is_unspecified() || address.ip().is_unspecified() || ip == address.ip().to_canonical();

@@ -15,13 +15,13 @@ use super::host::write;
 use super::process::Launch;
 use super::units::ApacheUnit;
 
-pub const NAME: &str = "adopted.json";
+pub(super) const NAME: &str = "adopted.json";
 const FORMAT: u32 = 1;
 
 /// A migration goes through `Apache`, `Stopping`, `Stopped`, `Moved` and `Finished`.
 /// A return to Apache goes from `Moved` or `Finished` through `Exported` and `Stopping` to `Apache`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Phase {
+pub(super) enum Phase {
     /// Apache's service is untouched.
     #[default]
     Apache,
@@ -40,7 +40,7 @@ pub enum Phase {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub struct Record {
+pub(super) struct Record {
     format: u32,
     pub phase: Phase,
     /// Apache's command line, user and environment. `None` if no step has seen Apache running.
@@ -58,7 +58,7 @@ pub struct Record {
 }
 
 impl Record {
-    pub fn load(dir: &Path) -> Result<Record, String> {
+    pub(super) fn load(dir: &Path) -> Result<Record, String> {
         let path = dir.join(NAME);
         let file = match File::open(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -75,7 +75,7 @@ impl Record {
     }
 
     /// `why` is the reason why Apache's installation cannot be used.
-    pub fn explain_missing_apache(&self, why: CommandError) -> CommandError {
+    pub(super) fn explain_missing_apache(&self, why: CommandError) -> CommandError {
         if self.phase != Phase::Finished {
             return why;
         }
@@ -83,7 +83,7 @@ impl Record {
             .hint("to return to Apache, install it again first")
     }
 
-    pub fn save(&self, dir: &Path) -> Result<(), String> {
+    pub(super) fn save(&self, dir: &Path) -> Result<(), String> {
         let path = dir.join(NAME);
         write(&path, &serde_json::to_vec(self).map_err(at(&path))?, 0o600)
     }

@@ -16,14 +16,14 @@ use super::{Outcome, at};
 const MIB: u64 = 1 << 20;
 const LIMIT_KEY: &str = "ringkeeper.treeMemoryMb";
 
-pub fn import_options(host: &Host) -> ImportOptions {
+pub(super) fn import_options(host: &Host) -> ImportOptions {
     let trust_empty = host.apache.config.journal.trust_empty;
     ImportOptions { trust_empty, ignore_digest: host.args.ignore_digest, ..ImportOptions::default() }
 }
 
 /// Imports Apache's data into memory, and checks the memory and disk space that it needs.
 /// `check_config_output` comes from ringkeeper's unit, which has its own memory limit.
-pub fn run_trial_import(host: &Host, config: &Config, check_config_output: &str) -> Outcome {
+pub(super) fn run_trial_import(host: &Host, config: &Config, check_config_output: &str) -> Outcome {
     // If memory runs out, the kernel must kill this process and not Apache.
     const OOM_SCORE: &str = "/proc/self/oom_score_adj";
     let old_oom_score = fs::read(OOM_SCORE).unwrap_or_default();

@@ -64,19 +64,19 @@ impl ApacheUnit {
         [LOCAL_UNITS, OPERATORS_UNITS].map(|dir| Path::new(dir).join(&self.name))
     }
 
-    pub fn is_stand_in(&self) -> bool {
+    pub(super) fn is_stand_in(&self) -> bool {
         self.drop_in().exists()
     }
 
     /// Stops the unit's processes by restarting it as the stand-in. A plain stop would also stop units bound to it.
-    pub fn become_stand_in(&self) -> Result<(), String> {
+    pub(super) fn become_stand_in(&self) -> Result<(), String> {
         set_unit_file(self.drop_in(), Some(&stand_in()))?;
         systemctl(&["restart", IGNORE_DEPENDENCIES, &self.name]).map(drop)
     }
 
     /// Replaces Apache's unit and drop-ins by a stand-in that inherits nothing. Our own drop-in stays, in case a
     /// configuration tool installs Apache's unit again.
-    pub fn keep_stand_in(&self) -> Result<(), String> {
+    pub(super) fn keep_stand_in(&self) -> Result<(), String> {
         if !has_systemd() {
             return Ok(());
         }
@@ -100,7 +100,7 @@ impl ApacheUnit {
     }
 
     /// Whether [`ApacheUnit::restore`] would leave a unit of this name.
-    pub fn has_original(&self) -> bool {
+    pub(super) fn has_original(&self) -> bool {
         let template = self.name.split_once('@').map(|(prefix, _)| format!("{prefix}@.service"));
         let names = [self.name.clone(), format!("{}.{SET_ASIDE}", self.name)].into_iter().chain(template);
         let dirs = [&[OPERATORS_UNITS, LOCAL_UNITS][..], &PACKAGED_UNITS].concat();
@@ -110,7 +110,7 @@ impl ApacheUnit {
     }
 
     /// Removes the stand-in, and starts nothing.
-    pub fn restore(&self) -> Result<(), String> {
+    pub(super) fn restore(&self) -> Result<(), String> {
         // Apache will be started outside this unit, so the unit must not stay active.
         if !self.ran_apache && self.is_stand_in() {
             systemctl(&["stop", IGNORE_DEPENDENCIES, &self.name])?;

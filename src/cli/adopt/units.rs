@@ -12,9 +12,9 @@ use super::host::{output, remove, write};
 use super::process::{Launch, Process};
 use super::{AdoptArgs, at};
 
-pub const CONFIG_DIR: &str = "/etc/ringkeeper";
-pub const RINGKEEPER_UNIT: &str = "ringkeeper";
-pub const RINGKEEPER_USER: &str = "ringkeeper";
+pub(super) const CONFIG_DIR: &str = "/etc/ringkeeper";
+pub(super) const RINGKEEPER_UNIT: &str = "ringkeeper";
+pub(super) const RINGKEEPER_USER: &str = "ringkeeper";
 /// `LimitNOFILE` in ringkeeper's packaged unit. Only a higher limit of Apache is carried over.
 const PACKAGED_NOFILE_LIMIT: u64 = 1 << 20;
 
@@ -29,31 +29,31 @@ const SETTINGS_DROP_IN: &str = "/etc/systemd/system/ringkeeper.service.d/10-adop
 const START_CONDITION_DROP_IN: &str = "/etc/systemd/system/ringkeeper.service.d/zz-adopting.conf";
 
 /// Drop-in lines that clear all commands of a unit, and turn off its restarts and watchdog.
-pub const WITHOUT_COMMANDS: &str = "[Service]\nType=oneshot\nRestart=no\nRestartForceExitStatus=\nWatchdogSec=0\nPIDFile=\n\
+pub(super) const WITHOUT_COMMANDS: &str = "[Service]\nType=oneshot\nRestart=no\nRestartForceExitStatus=\nWatchdogSec=0\nPIDFile=\n\
     ExecCondition=\nExecStartPre=\nExecStart=\nExecStartPost=\nExecReload=\nExecStop=\nExecStopPost=\n";
 
 /// The first line of every unit file that the migration writes.
-pub const SIGNATURE: &str = "# Written by `ringkeeper adopt`.\n";
+pub(super) const SIGNATURE: &str = "# Written by `ringkeeper adopt`.\n";
 
 /// Keeps a `systemctl` command from starting or stopping any other unit.
-pub const IGNORE_DEPENDENCIES: &str = "--job-mode=ignore-dependencies";
+pub(super) const IGNORE_DEPENDENCIES: &str = "--job-mode=ignore-dependencies";
 
-pub fn has_systemd() -> bool {
+pub(super) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-pub fn systemctl(words: &[&str]) -> Result<String, String> {
+pub(super) fn systemctl(words: &[&str]) -> Result<String, String> {
     output(Command::new("systemctl").args(words))
         .map_err(|why| format!("`systemctl {}` failed: {why}", words.join(" ")))
 }
 
 /// A property from `systemctl show`. Empty if it cannot be read.
-pub fn property(unit: &str, name: &str) -> String {
+pub(super) fn property(unit: &str, name: &str) -> String {
     has_systemd().then(|| systemctl(&["show", "--value", "-p", name, "--", unit]).ok()).flatten().unwrap_or_default()
 }
 
 /// Writes a unit file, or removes it if `text` is `None`, and reloads systemd.
-pub fn set_unit_file(file: impl AsRef<Path>, text: Option<&str>) -> Result<(), String> {
+pub(super) fn set_unit_file(file: impl AsRef<Path>, text: Option<&str>) -> Result<(), String> {
     if !has_systemd() {
         return Ok(());
     }
@@ -70,7 +70,7 @@ pub fn set_unit_file(file: impl AsRef<Path>, text: Option<&str>) -> Result<(), S
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub struct ApacheUnit {
+pub(super) struct ApacheUnit {
     pub name: String,
     /// False if Apache was started by hand, beside this unit.
     pub ran_apache: bool,
@@ -86,7 +86,7 @@ fn cgroup_of(process: Process) -> Option<String> {
 }
 
 /// The service in which a process runs. That may be cron's or a supervisor's.
-pub fn service_of(process: Process) -> Option<String> {
+pub(super) fn service_of(process: Process) -> Option<String> {
     cgroup_of(process)?.split('/').find(|name| name.ends_with(".service")).filter(|_| has_systemd()).map(String::from)
 }
 
@@ -95,7 +95,7 @@ fn main_process(service: &str) -> Process {
 }
 
 /// Whether the process is a shell, su, sudo or runuser. Such a wrapper normally exits with its command.
-pub fn is_wrapper(process: Process) -> bool {
+pub(super) fn is_wrapper(process: Process) -> bool {
     let program = fs::read_link(process.path("exe")).unwrap_or_default();
     ["sh", "/su", "/sudo", "/runuser"].iter().any(|it| program.to_string_lossy().ends_with(it))
 }
@@ -112,26 +112,26 @@ fn is_sole_program_of(process: Process, service: &str) -> bool {
 /// No confirmation is needed if `--unit` has `named` the service, or if it runs only Apache. A service that also runs
 /// other programs may be unrelated, like cron. It is reported if it could still be Apache's own: its main process is a
 /// wrapper, or other units depend on it.
-pub fn service_needing_confirmation(process: Process, named: &str) -> Option<String> {
+pub(super) fn service_needing_confirmation(process: Process, named: &str) -> Option<String> {
     let service = service_of(process).filter(|it| *it != property(named, "Id") && !is_sole_program_of(process, it))?;
     (is_wrapper(main_process(&service)) || !dependents(&service).is_empty()).then_some(service)
 }
 
 /// The units that depend on `unit`, except targets.
-pub fn dependents(unit: &str) -> Vec<String> {
+pub(super) fn dependents(unit: &str) -> Vec<String> {
     let lists = ["RequiredBy", "RequisiteOf", "BoundBy", "WantedBy", "ConsistsOf"].map(|it| property(unit, it));
     let names = lists.iter().flat_map(|it| it.split_whitespace()).filter(|it| !it.ends_with(".target"));
     Vec::from_iter(std::collections::BTreeSet::from_iter(names.map(String::from)))
 }
 
-pub fn is_loaded(unit: &str) -> bool {
+pub(super) fn is_loaded(unit: &str) -> bool {
     property(unit, "LoadState") == "loaded"
 }
 
 impl ApacheUnit {
     /// Finds Apache's unit. This is the service of `process`, if that service is the `named` one or runs only Apache.
     /// Otherwise it is the `named` unit, provided that this unit exists and has no process.
-    pub fn find(process: Option<Process>, named: &str) -> Option<ApacheUnit> {
+    pub(super) fn find(process: Option<Process>, named: &str) -> Option<ApacheUnit> {
         let named = property(named, "Id");
         let apache_service = process
             .and_then(|it| service_of(it).filter(|service| *service == named || is_sole_program_of(it, service)));
@@ -158,7 +158,7 @@ fn cpu_quota(unit: &str) -> Option<u64> {
 }
 
 /// The lines that give ringkeeper's unit the limits of Apache's unit and process.
-pub fn limits(unit: Option<&ApacheUnit>, launch: Option<&Launch>) -> Vec<String> {
+pub(super) fn limits(unit: Option<&ApacheUnit>, launch: Option<&Launch>) -> Vec<String> {
     let mut lines = unit.map(|it| it.limits.clone()).unwrap_or_default();
     if let Some(Launch { descriptors, cpus, .. }) = launch {
         lines.extend((*descriptors > PACKAGED_NOFILE_LIMIT).then(|| format!("LimitNOFILE={descriptors}")));
@@ -185,7 +185,7 @@ fn exec_start(subcommand: &str, args: &AdoptArgs) -> Result<String, String> {
 }
 
 /// The zoo.cfg on the command line of ringkeeper's unit, if that file exists.
-pub fn served_config() -> Option<PathBuf> {
+pub(super) fn served_config() -> Option<PathBuf> {
     let line = property(RINGKEEPER_UNIT, "ExecStart");
     let arguments = line.split_once(" serve ")?.1.split(" ; ").next()?;
     // systemd does not quote a path with spaces, so first try the whole text as one path.
@@ -193,12 +193,12 @@ pub fn served_config() -> Option<PathBuf> {
 }
 
 /// The lines that run ringkeeper's unit as this user.
-pub fn unit_lines_for_user(user: &str, reads_homes: bool) -> String {
+pub(super) fn unit_lines_for_user(user: &str, reads_homes: bool) -> String {
     format!("User={user}{}", if reads_homes { "\nProtectHome=read-only" } else { "" })
 }
 
 /// The lines that run ringkeeper's unit with the rights of Apache's process.
-pub fn unit_lines_for_apache_user(Launch { user, group, groups, .. }: &Launch) -> String {
+pub(super) fn unit_lines_for_apache_user(Launch { user, group, groups, .. }: &Launch) -> String {
     let groups = groups.join(" ");
     format!(
         "User={user}\nGroup={group}\nSupplementaryGroups={RINGKEEPER_USER} {groups}\nProtectHome=read-only\nRemoveIPC=no"
@@ -206,7 +206,7 @@ pub fn unit_lines_for_apache_user(Launch { user, group, groups, .. }: &Launch) -
 }
 
 /// Writes the drop-in of ringkeeper's unit, with access to its directories and the additional `lines`.
-pub fn configure(args: &AdoptArgs, lines: &[String]) -> Result<(), String> {
+pub(super) fn configure(args: &AdoptArgs, lines: &[String]) -> Result<(), String> {
     let dirs = args.dirs().map(quote_path).join(" ");
     let mut text = format!("[Unit]\nRequiresMountsFor={dirs}\n\n[Service]\nReadWritePaths={dirs}\n");
     if args.config_dir != Path::new(CONFIG_DIR) {
@@ -226,7 +226,7 @@ fn exec_write_test(args: &AdoptArgs) -> String {
 }
 
 /// The message for a failed `check-config`, without the lists of settings.
-pub fn failed_check_message(args: &AdoptArgs, report: &str) -> String {
+pub(super) fn failed_check_message(args: &AdoptArgs, report: &str) -> String {
     let live_keys = LIVE_KEYS.join(" ");
     // `check-config` prints each setting as `key=value  # origin`, and then one line with the reloadable keys.
     let remarks = Vec::from_iter(report.lines().filter(|line| !line.contains("  # ") && !line.ends_with(&live_keys)));
@@ -240,7 +240,7 @@ pub fn failed_check_message(args: &AdoptArgs, report: &str) -> String {
 
 /// Runs `check-config` in a copy of ringkeeper's unit that cannot see the paths in `hidden`. Returns the command's
 /// output, as `Ok` if the check passed and as `Err` if it failed.
-pub fn check_in_sandbox(args: &AdoptArgs, flags: &[&str], hidden: &[PathBuf]) -> Result<String, String> {
+pub(super) fn check_in_sandbox(args: &AdoptArgs, flags: &[&str], hidden: &[PathBuf]) -> Result<String, String> {
     const NAME: &str = "ringkeeper-check.service";
     const REPORT: &str = "/run/ringkeeper-check.txt";
     let unit = Path::new("/run/systemd/system").join(NAME);
@@ -273,7 +273,7 @@ pub fn check_in_sandbox(args: &AdoptArgs, flags: &[&str], hidden: &[PathBuf]) ->
 }
 
 /// Stops ringkeeper, and keeps any dependency or reboot from starting it.
-pub fn stop_and_block_ringkeeper() -> Result<(), String> {
+pub(super) fn stop_and_block_ringkeeper() -> Result<(), String> {
     set_unit_file(START_CONDITION_DROP_IN, Some("# The step `start` removes it.\n[Unit]\nConditionPathExists=!/\n"))?;
     if has_systemd() {
         systemctl(&["stop", IGNORE_DEPENDENCIES, RINGKEEPER_UNIT])?;
@@ -283,7 +283,7 @@ pub fn stop_and_block_ringkeeper() -> Result<(), String> {
     }
 }
 
-pub fn disable_if_active(unit: &str) -> Result<(), String> {
+pub(super) fn disable_if_active(unit: &str) -> Result<(), String> {
     match systemctl(&["is-active", "--quiet", unit]) {
         Ok(_) => systemctl(&["disable", "--now", unit]).map(drop),
         Err(_) => Ok(()),
@@ -291,13 +291,13 @@ pub fn disable_if_active(unit: &str) -> Result<(), String> {
 }
 
 /// Allows ringkeeper's unit to start again. Does not start it.
-pub fn unblock_ringkeeper() -> Result<(), String> {
+pub(super) fn unblock_ringkeeper() -> Result<(), String> {
     set_unit_file(START_CONDITION_DROP_IN, None)
 }
 
 /// Lets ringkeeper's unit start only if `data` exists. Otherwise a dependency could start an empty server on Apache's
 /// port.
-pub fn require_data(data: &Path) -> Result<(), String> {
+pub(super) fn require_data(data: &Path) -> Result<(), String> {
     set_unit_file(
         START_CONDITION_DROP_IN,
         Some(&format!("[Unit]\nConditionPathExists={}\n", data.to_string_lossy().replace('%', "%%"))),
@@ -306,7 +306,7 @@ pub fn require_data(data: &Path) -> Result<(), String> {
 
 /// After a return to Apache, removes the adopted settings from ringkeeper's unit, and lets it start only if `data`
 /// exists.
-pub fn reset_ringkeeper_unit(data: &Path) -> Result<(), String> {
+pub(super) fn reset_ringkeeper_unit(data: &Path) -> Result<(), String> {
     require_data(data)?;
     set_unit_file(SETTINGS_DROP_IN, None)
 }

@@ -6,12 +6,12 @@ use ringkeeper_config::Config;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Version(u32, u32, u32);
+pub(super) struct Version(u32, u32, u32);
 
 const OLDEST: Version = Version(3, 5, 0);
 const NEWEST: Version = Version(3, 9, 5);
 
-pub const HOST_VERIFICATION_KEY: &str = "ssl.quorum.hostnameVerification";
+pub(super) const HOST_VERIFICATION_KEY: &str = "ssl.quorum.hostnameVerification";
 
 /// The settings that affect access, by the first Apache release that reads them. Each name is matched as a prefix.
 const INTRODUCED: [(Version, &[&str]); 11] = [
@@ -52,25 +52,25 @@ fn is_set(config: &Config, key: &str) -> bool {
 
 impl Version {
     /// Reads the first three numbers of a text such as `3.8.0-5a02a05`.
-    pub fn parse(text: &str) -> Option<Version> {
+    pub(super) fn parse(text: &str) -> Option<Version> {
         let mut numbers = text.split(|it: char| !it.is_ascii_digit()).map(|it| it.parse().ok());
         Some(Version(numbers.next()??, numbers.next()??, numbers.next()??))
     }
 
-    pub fn obstacle(self) -> Option<String> {
+    pub(super) fn obstacle(self) -> Option<String> {
         (self < OLDEST)
             .then(|| format!("Apache {self} is not supported; first upgrade it to a version from 3.5 to 3.9"))
     }
 
     /// Whether this version has no such setting.
-    pub fn ignores(self, key: &str) -> bool {
+    pub(super) fn ignores(self, key: &str) -> bool {
         INTRODUCED.iter().any(|(since, names)| self < *since && names.iter().any(|it| key.starts_with(it)))
             // 3.7.0 was released before 3.6.3, which introduced this setting.
             || self == Version(3, 7, 0) && key == "admin.forceHttps"
     }
 
     /// Whether Apache verifies members' host names, while ringkeeper would not without [`HOST_VERIFICATION_KEY`].
-    pub fn needs_host_verification(self, config: &Config) -> bool {
+    pub(super) fn needs_host_verification(self, config: &Config) -> bool {
         // Apache does not verify host names in FIPS mode, the default from 3.9 on. If `fips-mode` is set, it can be
         // taken as true here, because `fips-mode=false` turns on ringkeeper's verification as well.
         let has_fips_mode = self >= Version(3, 9, 0) || is_set(config, "fips-mode") && !self.ignores("fips-mode");
@@ -86,7 +86,7 @@ fn lacks_host_verification(config: &Config) -> bool {
 
 /// Lists the security restrictions that the migration would lose. If the version is unknown, lists all that may apply.
 /// `lacks_admin_port` means that the running Apache does not listen on its configured admin port.
-pub fn differences(version: Option<Version>, config: &Config, lacks_admin_port: bool) -> Vec<String> {
+pub(super) fn differences(version: Option<Version>, config: &Config, lacks_admin_port: bool) -> Vec<String> {
     let may_precede = |release| version.is_none_or(|it| it < release);
     let http = &config.http;
     let has_admin = http.admin.is_some();

@@ -53,7 +53,7 @@ fn check_access_rules(algorithm: DigestAlg) -> Result<(), ConfigError> {
 /// The chart summarizes how members connect to each other (TLS, SASL, names and ports) in a string.
 /// `links[0]` is that string for the new pods, and the other items are the strings that are compatible with it.
 /// `RUNNING_LINKS` is the string of the running pods, and must match one item.
-pub fn check(links: &[String]) -> Outcome {
+pub(super) fn check(links: &[String]) -> Outcome {
     let running = std::env::var("RUNNING_LINKS").unwrap_or_default();
     // Compare prefixes, because the chart omits the client port from the string if scaling is off.
     if let Some(new) =

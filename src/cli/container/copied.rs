@@ -19,7 +19,7 @@ use super::{environment, write};
 ///
 /// The volume is a copy if no stored member belongs to the StatefulSet in `ZOO_SERVERS`. Outside a StatefulSet nothing
 /// is checked, because that variable may simply be out of date after a reconfig.
-pub fn foreign_member(zoo_cfg: &Path, generated: &Written) -> Option<String> {
+pub(super) fn foreign_member(zoo_cfg: &Path, generated: &Written) -> Option<String> {
     // This variable maps a pod's ordinal to a server id, so it indicates a StatefulSet.
     std::env::var_os("RINGKEEPER_FIRST_ID")?;
     let stored = members(&fs::read(value_in(&fs::read(zoo_cfg).ok()?, "dynamicConfigFile")?).ok()?);
@@ -48,7 +48,7 @@ fn members(file: &[u8]) -> Vec<Member> {
 
 /// `ringkeeper detach`, which removes the record of which ensemble the data belongs to. On a copied volume, it also
 /// drops the stored member list and `zoo.cfg.key`, a secret that the original members share.
-pub fn detach(args: &DetachArgs) -> Outcome {
+pub(crate) fn detach(args: &DetachArgs) -> Outcome {
     // A file error has exit code 3 only when the container starts.
     detach_and_rewrite(args).map_err(|error| error.with_exit_code(1))
 }

@@ -65,7 +65,7 @@ fn pick_unambiguous<'a>(
 ///
 /// If only a journal is found, returns the data directory of the same image. The server then notices that the snapshots
 /// are missing, instead of starting empty somewhere else.
-pub fn data_dir(volumes: &Volumes) -> Result<PathBuf, ConvertError> {
+pub(super) fn data_dir(volumes: &Volumes) -> Result<PathBuf, ConvertError> {
     let by_data = |image: &ImageDirs, subdir: &str| has_data(image.0, subdir);
     let by_journal = |image: &ImageDirs, subdir: &str| image.1.iter().any(|dir| has_journal(dir, subdir));
     for is_used in [by_data, by_journal] {
@@ -87,7 +87,7 @@ pub fn data_dir(volumes: &Volumes) -> Result<PathBuf, ConvertError> {
 /// `previous_log_dir` is the choice of the last start, and counts only if ringkeeper's data is still there.
 /// `is_data_dir_explicit` means that `ZOO_DATA_DIR` set `data`. The image is then guessed from the mount points instead
 /// of the path.
-pub fn log_dirs(
+pub(super) fn log_dirs(
     data: &Path,
     is_data_dir_explicit: bool,
     previous_log_dir: Option<PathBuf>,
@@ -125,7 +125,7 @@ pub fn log_dirs(
 }
 
 /// The other images' data directories that have data.
-pub fn unused(data: &Path) -> impl Iterator<Item = &'static str> {
+pub(super) fn unused(data: &Path) -> impl Iterator<Item = &'static str> {
     let others = IMAGES.into_iter().map(|it| it.0).filter(|dir| !is_same_directory(Path::new(dir), data));
     others.filter(|dir| has_data(dir, OURS) || has_data(dir, APACHE))
 }

@@ -10,7 +10,7 @@ use ringkeeper_tools::error::{CommandError, Outcome};
 use super::layout::Layout;
 use crate::cli::adopt::configured_dirs;
 
-pub fn run(options: ExportOptions) -> Outcome {
+pub(super) fn run(options: ExportOptions) -> Outcome {
     let layout = Layout::find(&mut super::environment())??;
     let [data_dir, journal_dir] = &match &layout {
         Layout::Written(places, _) => [places.data.clone(), places.journal.clone()],

@@ -13,7 +13,7 @@ use super::volumes::Volumes;
 /// and a reconfig stores the member list beside zoo.cfg.
 const GENERATED_ZOO_CFG: &str = "conf/zoo.cfg";
 
-pub enum Layout {
+pub(super) enum Layout {
     /// The operator's own zoo.cfg, which names the directories.
     Mounted(PathBuf),
     /// zoo.cfg is generated from environment variables. The path is Apache's `dataLogDir`.
@@ -22,7 +22,7 @@ pub enum Layout {
 
 impl Layout {
     /// The outer error is an invalid variable. The inner error means that the location of the data is ambiguous.
-    pub fn find(variables: &mut Environment<'_>) -> Result<Result<Layout, ConvertError>, ConfigError> {
+    pub(super) fn find(variables: &mut Environment<'_>) -> Result<Result<Layout, ConvertError>, ConfigError> {
         let (data, journal) = (variables.take("ZOO_DATA_DIR")?, variables.take("ZOO_DATA_LOG_DIR")?);
         let conf_dir = variables.take("ZOO_CONF_DIR")?;
         let folders = [conf_dir.as_deref().unwrap_or("/conf"), "/opt/bitnami/zookeeper/conf"];
@@ -45,7 +45,7 @@ impl Layout {
         Ok(Layout::Written(Places { data, journal, secrets }, apache_logs))
     }
 
-    pub fn zoo_cfg(&self) -> PathBuf {
+    pub(super) fn zoo_cfg(&self) -> PathBuf {
         match self {
             Layout::Mounted(file) => file.clone(),
             Layout::Written(places, _) => places.data.join(GENERATED_ZOO_CFG),
@@ -53,7 +53,7 @@ impl Layout {
     }
 
     /// The directory of Apache's logs, if the journal is not to be kept there.
-    pub fn apache_log_dir(&self) -> Option<&Path> {
+    pub(super) fn apache_log_dir(&self) -> Option<&Path> {
         match self {
             Layout::Written(places, logs) if *logs != places.journal => Some(logs),
             _ => None,
@@ -61,6 +61,6 @@ impl Layout {
     }
 }
 
-pub fn host_name() -> String {
+pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

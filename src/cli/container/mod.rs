@@ -32,8 +32,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use commands::{connection, own_zoo_cfg};
-pub use copied::detach;
+pub(crate) use commands::{connection, own_zoo_cfg};
+pub(crate) use copied::detach;
 use layout::Layout;
 use ringkeeper_config::environment::{Environment, Written};
 use ringkeeper_config::thread_plan::{DEFAULT_SHARDS_MAX, names_cpus};
@@ -47,7 +47,7 @@ use ringkeeper_wire::base::saved;
 use volumes::{Lifetime, Volumes};
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct ContainerArgs {
+pub(crate) struct ContainerArgs {
     #[command(subcommand)]
     task: Option<Task>,
 }
@@ -78,7 +78,7 @@ enum Task {
     },
 }
 
-pub fn run(args: &ContainerArgs, serve: fn(Request) -> Outcome) -> Outcome {
+pub(crate) fn run(args: &ContainerArgs, serve: fn(Request) -> Outcome) -> Outcome {
     match &args.task {
         None => serve(prepare()?),
         Some(Task::GiveBack { extended_types_enabled }) => {
@@ -221,7 +221,7 @@ fn check_volumes(data: &Path, journal: &Path) -> Result<(), ConvertError> {
 }
 
 /// The configuration that the server in this container has loaded; `None` if there is none.
-pub fn request() -> Result<Option<Request>, ConfigError> {
+pub(crate) fn request() -> Result<Option<Request>, ConfigError> {
     let variables = &mut environment();
     let zoo_cfg =
         Layout::find(variables)?.ok().map(|layout| layout.zoo_cfg()).filter(|file| file.try_exists().unwrap_or(true));

@@ -23,7 +23,7 @@ const RESTRICTED_PATHS: [&str; 3] = ["/", "/zookeeper", "/zookeeper/quota"];
 
 /// Starts the thread if the volume has no data yet (`is_new`), or if the flag file is left from an earlier start.
 /// In an ensemble, only the member with the lowest id does this. It is not needed if all clients must log in anyway.
-pub fn spawn_if_needed(config: &Config, users: &[String], is_new: bool) -> Outcome {
+pub(super) fn spawn_if_needed(config: &Config, users: &[String], is_new: bool) -> Outcome {
     let has_lowest_id = config.ensemble.as_ref().is_none_or(|it| it.members.keys().next() == Some(&it.my_id));
     let flag_file = config.journal.data_dir.join("conf/root-is-open");
     let must_log_in = !config.auth.enforce_auth_schemes.is_empty();

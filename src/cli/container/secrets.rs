@@ -21,7 +21,7 @@ const CERTIFICATE_DAYS: u32 = 3650;
 
 type Data = BTreeMap<String, String>;
 
-pub fn fill(recipes: &str) -> Result<(), String> {
+pub(super) fn fill(recipes: &str) -> Result<(), String> {
     let recipes: BTreeMap<String, Value> =
         serde_json::from_str(recipes).map_err(|why| format!("cannot parse the argument RECIPES: {why}"))?;
     let variable =

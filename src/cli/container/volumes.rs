@@ -7,7 +7,7 @@ use ringkeeper_sys::mounts::{self, Mount};
 
 /// What the files in a directory disappear with, from the shortest life to the longest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Lifetime {
+pub(super) enum Lifetime {
     /// The directory is not on a volume.
     Container,
     /// The runtime has created a volume because the image declares one. The next container usually gets a new one.
@@ -34,7 +34,7 @@ impl Lifetime {
     }
 
     /// Completes a sentence such as "/datalog is".
-    pub fn describe(self) -> &'static str {
+    pub(super) fn describe(self) -> &'static str {
         match self {
             Lifetime::Container => "not on a volume",
             Lifetime::AnonymousVolume => "on an anonymous volume",
@@ -45,26 +45,26 @@ impl Lifetime {
 }
 
 /// The text of /proc/self/mountinfo.
-pub struct Volumes(String);
+pub(super) struct Volumes(String);
 
 impl Volumes {
-    pub fn find() -> Volumes {
+    pub(super) fn find() -> Volumes {
         Volumes(mounts::table())
     }
 
     /// The mount points, without the root.
-    pub fn points(&self) -> impl Iterator<Item = PathBuf> {
+    pub(super) fn points(&self) -> impl Iterator<Item = PathBuf> {
         mounts::parse(&self.0).map(|it| it.point).filter(|point| point != Path::new("/"))
     }
 
     /// How long ringkeeper's files in this `dataDir` or `dataLogDir` last.
-    pub fn lifetime(&self, dir: &Path) -> Lifetime {
+    pub(super) fn lifetime(&self, dir: &Path) -> Lifetime {
         let real = dir.join(OURS).ancestors().find_map(|it| it.canonicalize().ok());
         real.and_then(|real| mounts::holding(&self.0, &real)).map_or(Lifetime::Container, |it| Lifetime::of(&it))
     }
 
     /// Whether the snapshots would outlive the journal.
-    pub fn would_lose_journal(&self, data: &Path, journal: &Path) -> bool {
+    pub(super) fn would_lose_journal(&self, data: &Path, journal: &Path) -> bool {
         self.lifetime(journal) < self.lifetime(data)
     }
 }

@@ -7,7 +7,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use super::pages::topic_of;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Style {
+pub(super) enum Style {
     Plain,
     Strong,
     Code,
@@ -16,15 +16,15 @@ pub enum Style {
 }
 
 #[derive(Clone)]
-pub struct Span {
+pub(super) struct Span {
     pub style: Style,
     pub text: String,
 }
 
-pub type Line = Vec<Span>;
+pub(super) type Line = Vec<Span>;
 
 #[derive(Clone)]
-pub enum Block {
+pub(super) enum Block {
     /// Its level, from 1, and its words.
     Heading(usize, Line),
     Paragraph(Line),
@@ -36,12 +36,12 @@ pub enum Block {
 }
 
 /// The words without their styles.
-pub fn plain(line: &[Span]) -> String {
+pub(super) fn plain(line: &[Span]) -> String {
     line.iter().map(|span| span.text.as_str()).collect()
 }
 
 /// The non-empty cells of a row after the first. With more than two columns, each is prefixed with its column name.
-pub fn labelled(head: &[Line], row: &[Line]) -> Vec<Line> {
+pub(super) fn labelled(head: &[Line], row: &[Line]) -> Vec<Line> {
     let cells = head.iter().zip(row).skip(1).filter(|(_, cell)| !cell.is_empty());
     let label = |name: &Line| {
         (!name.is_empty() && head.len() > 2).then(|| Span { style: Style::Plain, text: plain(name) + ": " })
@@ -49,11 +49,11 @@ pub fn labelled(head: &[Line], row: &[Line]) -> Vec<Line> {
     cells.map(|(name, cell)| label(name).into_iter().chain(cell.iter().cloned()).collect()).collect()
 }
 
-pub fn events(markdown: &str) -> Parser<'_> {
+pub(super) fn events(markdown: &str) -> Parser<'_> {
     Parser::new_ext(markdown, Options::ENABLE_TABLES)
 }
 
-pub fn parse(markdown: &str) -> Vec<Block> {
+pub(super) fn parse(markdown: &str) -> Vec<Block> {
     let mut reader = Reader::default();
     events(markdown).for_each(|event| reader.read(event));
     reader.blocks

@@ -12,7 +12,7 @@ const STYLE: &str = ":root{color-scheme:light dark}body{font:1rem/1.5 system-ui;
                      pre{background:#8882;padding:.75rem}pre,table{display:block;overflow-x:auto}table{border-collapse:collapse}\
                      td,th{border-bottom:1px solid #8884;padding:.3rem .6rem;text-align:left;vertical-align:top}";
 
-pub fn write(dir: &Path) -> io::Result<()> {
+pub(super) fn write(dir: &Path) -> io::Result<()> {
     for part in ["man1", "man7", "html"] {
         fs::create_dir_all(dir.join(part))?;
     }

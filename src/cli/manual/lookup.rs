@@ -12,10 +12,10 @@ use crate::cli::{Cli, profile, suggest};
 const REFERENCE_PAGES: [&str; 6] = ["settings", "variables", "metrics", "paths", "words", "codes"];
 const HITS_MAX: usize = 5;
 
-pub struct Manual(Vec<Page>);
+pub(super) struct Manual(Vec<Page>);
 
 impl Manual {
-    pub fn load() -> Manual {
+    pub(super) fn load() -> Manual {
         Manual(pages::all().into_iter().map(|(name, text)| (name, blocks::parse(&text))).collect())
     }
 
@@ -29,7 +29,7 @@ impl Manual {
     /// 1. A command or page with exactly this name. Nothing is added to it.
     /// 2. A page for the word in lowercase or as a keyword, and entries in the reference pages.
     /// 3. Without such a page: subcommands, longer names, and sections or table rows of other pages.
-    pub fn find(&self, topic: &str) -> Vec<String> {
+    pub(super) fn find(&self, topic: &str) -> Vec<String> {
         let exact = |topic: &str| {
             let heading = pages::MERGED_SECTIONS.iter().find(|(old, _)| *old == topic).map(|it| it.1);
             let text = self.page(topic).map(|(name, page)| match heading.and_then(|it| section(page, it)) {
@@ -71,7 +71,7 @@ impl Manual {
     }
 
     /// The topics that match `query`, best first. A word that occurs nowhere is treated as a misspelled name.
-    pub fn closest(&self, query: &str) -> Vec<Hit> {
+    pub(super) fn closest(&self, query: &str) -> Vec<Hit> {
         let word = query.to_lowercase();
         let mut hits = search::ranked(&self.0, query);
         if let Some(name) = self.page(&word).map(|page| page.0).or(pages::for_keyword(&word)) {
@@ -89,7 +89,7 @@ impl Manual {
         hits
     }
 
-    pub fn closest_as_text(&self, query: &str) -> Option<String> {
+    pub(super) fn closest_as_text(&self, query: &str) -> Option<String> {
         let hits = self.closest(query);
         let width = hits.iter().map(|hit| hit.topic.len()).max()?;
         let line = |Hit { topic, heading }| {
@@ -132,7 +132,7 @@ fn usage(topic: &str) -> Option<String> {
 }
 
 /// The heading `name` or `name: ...`, with its text.
-pub fn section(page: &[Block], name: &str) -> Option<Vec<Block>> {
+pub(super) fn section(page: &[Block], name: &str) -> Option<Vec<Block>> {
     let is_named = |title: &str| title.split(':').next().is_some_and(|it| it.eq_ignore_ascii_case(name));
     let start = page.iter().position(|block| matches!(block, Block::Heading(_, title) if is_named(&plain(title))))?;
     Some(section_at(page, start))

@@ -36,7 +36,7 @@ use lookup::{Manual, section};
 type Page = (&'static str, Vec<Block>);
 
 #[derive(Clone, Debug, Args)]
-pub struct HelpArgs {
+pub(crate) struct HelpArgs {
     /// A topic, command, setting, metric or alert, or words to search for [default: the table of contents].
     pub topic: Vec<String>,
 
@@ -46,13 +46,13 @@ pub struct HelpArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct ExplainArgs {
+pub(crate) struct ExplainArgs {
     /// The code from a message, for example RK2101 [default: list all codes].
     pub code: Option<String>,
 }
 
 /// Runs `help`. Fails if the topic is unknown, or the directory cannot be written.
-pub fn help(args: &HelpArgs) -> Outcome {
+pub(crate) fn help(args: &HelpArgs) -> Outcome {
     if let Some(folder) = &args.write {
         return files::write(folder)
             .map_err(|error| CommandError::new("RK1403", format!("cannot write to {}: {error}", folder.display())));
@@ -69,17 +69,17 @@ pub fn help(args: &HelpArgs) -> Outcome {
     Ok(())
 }
 
-pub fn closest_topic(word: &str) -> Option<String> {
+pub(crate) fn closest_topic(word: &str) -> Option<String> {
     Manual::load().closest(word).into_iter().next().map(|hit| hit.topic)
 }
 
 /// Lets the console link into the manual.
-pub fn offer_to_console() {
+pub(crate) fn offer_to_console() {
     ringkeeper_console::offer_manual(pages::with_merged);
 }
 
 /// Runs `explain`. Fails if the code is unknown.
-pub fn explain(args: &ExplainArgs) -> Outcome {
+pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     let codes = pages::codes();
     let Some(code) = &args.code else {
         out!("{}", codes.split_inclusive('\n').filter_map(|line| line.strip_prefix("### ")).collect::<String>());

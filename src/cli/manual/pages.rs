@@ -4,7 +4,7 @@ use super::reference;
 
 const EMBEDDED_PAGES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 const ALERTS: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/alerts.rs"));
-pub const CODES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/codes.rs"));
+pub(super) const CODES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/codes.rs"));
 
 /// Pages whose files are outside `deploy/manual`.
 const EXTERNAL_PAGES: &[(&str, &str)] = &[
@@ -13,7 +13,7 @@ const EXTERNAL_PAGES: &[(&str, &str)] = &[
 ];
 
 /// Topics of earlier releases, and the pages that contain them now.
-pub const MERGED: &[(&str, &str)] = &[
+pub(super) const MERGED: &[(&str, &str)] = &[
     ("elections", "faults"),
     ("inspect", "disks"),
     ("ok-to-stop", "restart"),
@@ -22,7 +22,7 @@ pub const MERGED: &[(&str, &str)] = &[
 ];
 
 /// The merged topics that are now one section of their page, with its heading.
-pub const MERGED_SECTIONS: &[(&str, &str)] = &[
+pub(super) const MERGED_SECTIONS: &[(&str, &str)] = &[
     ("inspect", "Inspecting a data directory"),
     ("ok-to-stop", "Checking whether a member can stop"),
     ("reload", "Reloading settings"),
@@ -55,16 +55,16 @@ const KEYWORDS: &[(&str, &str)] = &[
     ("zkcli", "quota quotas"),
 ];
 
-pub fn keywords_of(topic: &str) -> &'static str {
+pub(super) fn keywords_of(topic: &str) -> &'static str {
     KEYWORDS.iter().find(|(name, _)| *name == topic).map_or("", |(_, words)| words)
 }
 
-pub fn for_keyword(word: &str) -> Option<&'static str> {
+pub(super) fn for_keyword(word: &str) -> Option<&'static str> {
     KEYWORDS.iter().find(|(_, words)| words.split(' ').any(|it| it == word)).map(|(name, _)| *name)
 }
 
 /// [`all`], and each merged page under its earlier name too, so that bookmarks and `man` still find it.
-pub fn with_merged() -> Vec<(&'static str, String)> {
+pub(super) fn with_merged() -> Vec<(&'static str, String)> {
     let mut pages = all();
     for (old, new) in MERGED {
         let page = pages.iter().find(|(name, _)| name == new).map(|(_, text)| (*old, text.clone()));
@@ -74,7 +74,7 @@ pub fn with_merged() -> Vec<(&'static str, String)> {
 }
 
 /// Every topic with its page.
-pub fn all() -> Vec<(&'static str, String)> {
+pub(super) fn all() -> Vec<(&'static str, String)> {
     let written =
         EMBEDDED_PAGES.iter().chain(ALERTS).chain(EXTERNAL_PAGES).map(|(name, text)| (*name, (*text).to_owned()));
     written.chain(reference::pages()).chain([("codes", codes()), ("tuning", tuning())]).collect()
@@ -100,7 +100,7 @@ fn tuning() -> String {
 }
 
 /// The topic that a link leads to; `None` if it leads out of the manual.
-pub fn topic_of(link: &str) -> Option<&str> {
+pub(super) fn topic_of(link: &str) -> Option<&str> {
     if link.contains("tuning/README.md") {
         return Some("tuning");
     }
@@ -108,7 +108,7 @@ pub fn topic_of(link: &str) -> Option<&str> {
 }
 
 /// The files of codes as chapters of one page, in the order of their codes.
-pub fn codes() -> String {
+pub(super) fn codes() -> String {
     let mut chapters: Vec<&str> = CODES.iter().map(|(_, text)| *text).collect();
     chapters.sort_by_key(|text| text.split_once("\n## ").map(|(_, codes)| codes));
     format!("# Codes of warnings and errors\n\n{}", chapters.join("\n")).replace("\n#", "\n##")

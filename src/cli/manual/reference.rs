@@ -80,7 +80,7 @@ By default, an open ACL on `/` counts only for callers on the server's own host,
 [Access control](../http.md#access-control) lists the other logins and the further restrictions.
 ";
 
-pub fn pages() -> [(&'static str, String); 5] {
+pub(super) fn pages() -> [(&'static str, String); 5] {
     [
         ("commands", commands()),
         ("settings", settings()),

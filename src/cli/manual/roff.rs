@@ -4,9 +4,9 @@ use clap_mangen::roff::{Inline, Roff, bold, italic, roman};
 
 use super::blocks::{Block, Span, Style, labelled, plain};
 
-pub const SOURCE: &str = concat!("ringkeeper ", env!("CARGO_PKG_VERSION"));
+pub(super) const SOURCE: &str = concat!("ringkeeper ", env!("CARGO_PKG_VERSION"));
 
-pub fn render(topic: &str, blocks: &[Block]) -> String {
+pub(super) fn render(topic: &str, blocks: &[Block]) -> String {
     let name = format!("ringkeeper-{topic}");
     let mut page = Roff::new();
     page.control("TH", [name.to_uppercase().as_str(), "7", " ", SOURCE]);

@@ -9,7 +9,7 @@ const HEADING_WEIGHT: usize = 6;
 const BM25_K1: f64 = 2.0;
 const BM25_B: f64 = 0.5;
 
-pub struct Hit {
+pub(super) struct Hit {
     pub topic: String,
     /// The heading of the best-matching section.
     pub heading: String,
@@ -21,7 +21,7 @@ struct Section {
 }
 
 /// Lowercase words without their endings, so that "rotating" finds "rotation".
-pub fn terms(text: &str) -> Vec<String> {
+pub(super) fn terms(text: &str) -> Vec<String> {
     let stem = |word: &str| {
         let endings = ["ions", "ion", "ing", "ies", "ed", "es", "e", "s", "y"];
         let stem = endings.iter().find_map(|ending| word.strip_suffix(ending).filter(|stem| stem.len() > 2));
@@ -57,7 +57,7 @@ fn sections((name, blocks): &Page) -> Vec<Section> {
 }
 
 /// Best first, and each topic once.
-pub fn ranked(pages: &[Page], query: &str) -> Vec<Hit> {
+pub(super) fn ranked(pages: &[Page], query: &str) -> Vec<Hit> {
     let sections: Vec<Section> = pages.iter().filter(|(name, _)| *name != "index").flat_map(sections).collect();
     let total = sections.len() as f64;
     let mean_length = sections.iter().map(|it| it.terms.len()).sum::<usize>() as f64 / total;

@@ -9,7 +9,7 @@ const BOLD: styling::Style = styling::Style::new().bold();
 
 /// Wraps lines at `width`, except for code and very long words. Headings are bold if `has_bold`, and otherwise
 /// underlined.
-pub fn render(blocks: &[Block], width: usize, has_bold: bool) -> String {
+pub(super) fn render(blocks: &[Block], width: usize, has_bold: bool) -> String {
     let render = |block: &Block| match block {
         Block::Heading(_, title) if has_bold => format!("{BOLD}{}{BOLD:#}\n", line_text(title)),
         Block::Heading(level, title) => {

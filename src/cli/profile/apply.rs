@@ -35,7 +35,7 @@ const READ_ONLY_COMMANDS: &str = "status history slow ok-to-stop bench tune list
 const OVERWRITING_COMMANDS: [&str; 3] = ["save", "restore", "undo"];
 
 /// The command line, with `--profile` on every command that connects.
-pub fn command() -> Command {
+pub(crate) fn command() -> Command {
     map_commands(groups::with_grouped_help(Cli::command()), &|command| {
         if !connects(&command) {
             return command;
@@ -237,7 +237,7 @@ fn parse_plain_tune() -> Option<Cli> {
 }
 
 /// Parses this process's arguments. The outer error reports an unusable profile, and the inner error invalid arguments.
-pub fn parse() -> Result<Result<Cli, clap::Error>, String> {
+pub(crate) fn parse() -> Result<Result<Cli, clap::Error>, String> {
     // Ignore dependencies between flags in the first pass, because the profile may supply the required flag.
     let mut lenient = map_profile_flags(|arg, _| arg.requires(Resettable::<clap::Id>::Reset));
     let matches = match lenient.try_get_matches_from_mut(env::args_os()) {

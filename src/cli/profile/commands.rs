@@ -11,7 +11,7 @@ use super::file::{KEYS, Key, Kind, Profile};
 use super::store;
 
 #[derive(Clone, Debug, Args)]
-pub struct ProfileArgs {
+pub(crate) struct ProfileArgs {
     #[command(subcommand)]
     action: Action,
 }
@@ -84,7 +84,7 @@ impl FromArgMatches for Changes {
     }
 }
 
-pub fn run(args: &ProfileArgs) -> Result<(), String> {
+pub(crate) fn run(args: &ProfileArgs) -> Result<(), String> {
     let text = match &args.action {
         Action::List => list(),
         Action::Show { name } => show(name.clone()),

@@ -8,7 +8,7 @@ use ringkeeper_client::{Options, parse_address};
 use ringkeeper_wire::base::saved;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub(super) enum Kind {
     Servers,
     Admin,
     Name,
@@ -19,7 +19,7 @@ pub enum Kind {
 }
 
 #[derive(PartialEq, Eq, Debug)]
-pub struct Key {
+pub(super) struct Key {
     pub name: &'static str,
     pub kind: Kind,
     /// The flag's environment variable.
@@ -36,7 +36,7 @@ const fn key(name: &'static str, kind: Kind, variable: &'static str, of: &'stati
 }
 
 #[rustfmt::skip]
-pub static KEYS: [Key; 12] = [
+pub(super) static KEYS: [Key; 12] = [
     key("server", Kind::Servers, "RINGKEEPER_SERVER", "", "Client addresses of the servers, separated by commas"),
     key("admin", Kind::Admin, "RINGKEEPER_ADMIN", "server", "Admin addresses of one or more servers, separated by commas"),
     key("user", Kind::Name, "RINGKEEPER_USER", "", "The user to log in as"),
@@ -52,7 +52,7 @@ pub static KEYS: [Key; 12] = [
 ];
 
 /// Pairs of a key and another key that it requires.
-pub const REQUIRED_KEYS: [(&str, &str); 4] = [
+pub(super) const REQUIRED_KEYS: [(&str, &str); 4] = [
     ("trust-store-password-file", "trust-store"),
     ("key-store", "trust-store"),
     ("key-store-password-file", "key-store"),
@@ -60,7 +60,7 @@ pub const REQUIRED_KEYS: [(&str, &str); 4] = [
 ];
 
 #[derive(Debug)]
-pub struct Entry {
+pub(super) struct Entry {
     pub key: &'static Key,
     /// A path is already resolved against the profile's directory.
     pub value: String,
@@ -68,19 +68,19 @@ pub struct Entry {
 }
 
 #[derive(Debug, Default)]
-pub struct Profile {
+pub(super) struct Profile {
     pub file: PathBuf,
     pub text: String,
     pub entries: Vec<Entry>,
 }
 
 impl Key {
-    pub fn is_path(&self) -> bool {
+    pub(super) fn is_path(&self) -> bool {
         matches!(self.kind, Kind::File | Kind::PasswordFile)
     }
 
     /// Validates `value`. The error is the rest of a sentence that starts with the key's name.
-    pub fn check(&self, value: &str) -> Result<(), &'static str> {
+    pub(super) fn check(&self, value: &str) -> Result<(), &'static str> {
         const HAS_PASSWORD: &str = "must not hold a password; name a file with it in password-file";
         const INVALID_ADDRESSES: &str = "must be HOST:PORT, or several with commas between them";
         let ports = || {
@@ -105,7 +105,7 @@ impl Key {
     }
 
     /// The line that sets `value`.
-    pub fn line(&self, value: &str) -> String {
+    pub(super) fn line(&self, value: &str) -> String {
         let needs_quotes = unquoted(value) != Ok(value) || value.trim() != value;
         let quote = if !needs_quotes {
             ""
@@ -121,14 +121,14 @@ impl Key {
 impl Entry {
     /// Whether this is a password file that does not exist. The value may then be the password itself, so it is never
     /// shown.
-    pub fn is_missing_password_file(&self) -> bool {
+    pub(super) fn is_missing_password_file(&self) -> bool {
         self.key.kind == Kind::PasswordFile && !Path::new(&self.value).exists()
     }
 }
 
 impl Profile {
     /// Parses a profile, expanding `~` to `home`. An error names the file and the line.
-    pub fn parse(file: &Path, bytes: &[u8], home: Option<&Path>) -> Result<Profile, String> {
+    pub(super) fn parse(file: &Path, bytes: &[u8], home: Option<&Path>) -> Result<Profile, String> {
         let mut profile = Profile { file: file.to_owned(), text: saved::text(bytes), entries: Vec::new() };
         for (line, text) in (1..).zip(profile.text.lines().map(str::trim)) {
             if text.is_empty() || text.starts_with(['#', ';']) {
@@ -155,12 +155,12 @@ impl Profile {
         }
     }
 
-    pub fn entry(&self, name: &str) -> Option<&Entry> {
+    pub(super) fn entry(&self, name: &str) -> Option<&Entry> {
         self.entries.iter().find(|it| it.key.name == name)
     }
 
     /// The text with these values; `None` removes a key. All other lines stay as they are.
-    pub fn text_with_changes(&self, changes: &[(&'static Key, Option<String>)]) -> String {
+    pub(super) fn text_with_changes(&self, changes: &[(&'static Key, Option<String>)]) -> String {
         let mut lines: Vec<Option<String>> = self.text.lines().map(|line| Some(line.to_owned())).collect();
         for (key, value) in changes {
             let line = value.as_ref().map(|value| key.line(value));

@@ -14,5 +14,5 @@ mod commands;
 mod file;
 mod store;
 
-pub use apply::{command, parse};
-pub use commands::{ProfileArgs, run};
+pub(crate) use apply::{command, parse};
+pub(crate) use commands::{ProfileArgs, run};

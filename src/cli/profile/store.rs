@@ -32,12 +32,12 @@ fn default_profile_file() -> Result<PathBuf, String> {
     Ok(root()?.join("default-profile"))
 }
 
-pub fn is_name(text: &str) -> bool {
+pub(super) fn is_name(text: &str) -> bool {
     text.starts_with(char::is_alphanumeric) && text.chars().all(|c| c.is_alphanumeric() || ".-_".contains(c))
 }
 
 /// A name with a slash is the path of a file.
-pub fn file_of(name: &str) -> Result<PathBuf, String> {
+pub(super) fn file_of(name: &str) -> Result<PathBuf, String> {
     match name {
         _ if name.contains('/') && Path::new(name).file_name().is_some() => Ok(name.into()),
         _ if is_name(name) => Ok(profiles_dir()?.join(format!("{name}{EXTENSION}"))),
@@ -47,7 +47,7 @@ pub fn file_of(name: &str) -> Result<PathBuf, String> {
     }
 }
 
-pub fn names() -> Result<Vec<String>, String> {
+pub(super) fn names() -> Result<Vec<String>, String> {
     let profiles_dir = profiles_dir()?;
     let entries = match fs::read_dir(&profiles_dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -60,7 +60,7 @@ pub fn names() -> Result<Vec<String>, String> {
 }
 
 /// `None` if there is no such file.
-pub fn find(name: &str) -> Result<Option<Profile>, String> {
+pub(super) fn find(name: &str) -> Result<Option<Profile>, String> {
     let file = file_of(name)?;
     match read(&file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -68,17 +68,17 @@ pub fn find(name: &str) -> Result<Option<Profile>, String> {
     }
 }
 
-pub fn parse(file: &Path, bytes: &[u8]) -> Result<Profile, String> {
+pub(super) fn parse(file: &Path, bytes: &[u8]) -> Result<Profile, String> {
     Profile::parse(file, bytes, path_from_variable("HOME").as_deref())
 }
 
 /// Loads a profile. An empty profile is an error, so that a truncated file cannot send a command to the default server.
-pub fn load(name: &str) -> Result<Profile, String> {
+pub(super) fn load(name: &str) -> Result<Profile, String> {
     let profile = find(name)?.ok_or_else(|| not_found_message(name))?;
     if profile.entries.is_empty() { Err(format!("{} sets nothing", profile.file.display())) } else { Ok(profile) }
 }
 
-pub fn not_found_message(name: &str) -> String {
+pub(super) fn not_found_message(name: &str) -> String {
     match names().unwrap_or_default().join(", ") {
         _ if name.contains('/') => format!("there is no file {name}"),
         names if names.is_empty() => format!("there is no profile {name}; `ringkeeper profile set {name}` creates it"),
@@ -87,7 +87,7 @@ pub fn not_found_message(name: &str) -> String {
 }
 
 /// The name of the default profile. There is none if the home directory is unset or inaccessible.
-pub fn default() -> Result<Option<String>, String> {
+pub(super) fn default() -> Result<Option<String>, String> {
     let Some(file) = default_profile_file().ok().filter(|it| it.symlink_metadata().is_ok()) else { return Ok(None) };
     match saved::text(&read(&file).map_err(path_error(&file))?).trim() {
         "" => Ok(None),
@@ -96,7 +96,7 @@ pub fn default() -> Result<Option<String>, String> {
     }
 }
 
-pub fn set_default(name: Option<&str>) -> Result<(), String> {
+pub(super) fn set_default(name: Option<&str>) -> Result<(), String> {
     let file = default_profile_file()?;
     match name {
         Some(name) => write(&file, &format!("{name}\n")),
@@ -105,7 +105,7 @@ pub fn set_default(name: Option<&str>) -> Result<(), String> {
 }
 
 /// Replaces a file atomically. For a symbolic link, replaces the target.
-pub fn write(file: &Path, text: &str) -> Result<(), String> {
+pub(super) fn write(file: &Path, text: &str) -> Result<(), String> {
     let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     let made = target.parent().map_or(Ok(()), fs::create_dir_all);
     made.and_then(|()| durable::replace(&target, text.as_bytes())).map_err(path_error(file))
@@ -117,6 +117,6 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     if bytes.len() as u64 > FILE_BYTES_MAX { Err(io::Error::other("it is too long for a profile")) } else { Ok(bytes) }
 }
 
-pub fn path_error(file: &Path) -> impl Fn(io::Error) -> String + '_ {
+pub(super) fn path_error(file: &Path) -> impl Fn(io::Error) -> String + '_ {
     move |error| format!("{}: {error}", file.display())
 }

@@ -15,7 +15,7 @@ const BACKLOG_MIN: u64 = 4096;
 const DESCRIPTORS_MIN: u64 = 65_536;
 const LOCKED_BYTES_MIN: u64 = 8 << 20;
 
-pub struct Change {
+pub(super) struct Change {
     pub why: &'static str,
     pub commands: Vec<String>,
 }
@@ -23,7 +23,7 @@ pub struct Change {
 #[derive(Default)]
 struct Changes(Vec<Change>);
 
-pub fn changes(host: &Host, config: &Config, plan: Option<&ThreadPlan>) -> Vec<Change> {
+pub(super) fn changes(host: &Host, config: &Config, plan: Option<&ThreadPlan>) -> Vec<Change> {
     let mut all = Changes::default();
     all.directories(host, config);
     all.disk(host);

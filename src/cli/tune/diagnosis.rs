@@ -6,7 +6,7 @@
 use super::lines::SPIN_KEY;
 use super::member::{Executor, Member, Role, Stage, Writes};
 
-pub const EARLY_COMMIT_KEY: &str = "ringkeeper.earlyCommit";
+pub(super) const EARLY_COMMIT_KEY: &str = "ringkeeper.earlyCommit";
 
 /// The fewest writes for a diagnosis. Fewer may stem only from sessions that open or close.
 const WRITES_MIN: f64 = 5.0;
@@ -25,7 +25,7 @@ const WITHOUT_CPU: f64 = 0.1;
 const SLOW_WAKE_UP: f64 = 0.1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cause {
+pub(super) enum Cause {
     /// Writes wait for these servers' journals.
     SlowDisk,
     /// Followers wait for the commit message of a distant leader. The servers are the voters without early commit.
@@ -46,7 +46,7 @@ pub enum Cause {
 }
 
 #[derive(Debug)]
-pub struct Finding<'a> {
+pub(super) struct Finding<'a> {
     pub cause: Cause,
     pub servers: Vec<&'a Member>,
     /// The sort key: the fraction of a write's time, or of an executor's time, that the cause takes.
@@ -54,7 +54,7 @@ pub struct Finding<'a> {
 }
 
 #[derive(Debug, Default)]
-pub struct Diagnosis<'a> {
+pub(super) struct Diagnosis<'a> {
     /// The writes of all members together. `None` if there were too few.
     pub writes: Option<Writes>,
     /// The most important comes first.
@@ -63,7 +63,7 @@ pub struct Diagnosis<'a> {
     pub spare_slow_disks: Vec<&'a Member>,
 }
 
-pub fn diagnose(members: &[Member]) -> Diagnosis<'_> {
+pub(super) fn diagnose(members: &[Member]) -> Diagnosis<'_> {
     let mut diagnosis = Diagnosis { writes: all_writes(members), ..Diagnosis::default() };
     let quorum = Quorum::of(members);
     for member in members {
@@ -99,7 +99,7 @@ fn queueing(member: &Member) -> f64 {
 }
 
 /// Which voters a commit waits for.
-pub struct Quorum<'a> {
+pub(super) struct Quorum<'a> {
     pub leader: Option<&'a Member>,
     /// The connected voters, in the order in which their acknowledgements reach the leader.
     voters: Vec<&'a Member>,
@@ -108,7 +108,7 @@ pub struct Quorum<'a> {
 }
 
 impl<'a> Quorum<'a> {
-    pub fn of(members: &'a [Member]) -> Quorum<'a> {
+    pub(super) fn of(members: &'a [Member]) -> Quorum<'a> {
         let leader = members.iter().find(|it| it.role == Role::Leader);
         let listed = Vec::from_iter(members.iter().filter(|it| it.is_voter()));
         let mut quorum = Quorum { leader, voters: Vec::new(), listed };
@@ -124,7 +124,7 @@ impl<'a> Quorum<'a> {
         self.listed.len() / 2 + 1
     }
 
-    pub fn round_trip(&self, member: &Member) -> Option<f64> {
+    pub(super) fn round_trip(&self, member: &Member) -> Option<f64> {
         self.leader?.round_trips.get(&member.name).copied()
     }
 
@@ -140,7 +140,7 @@ impl<'a> Quorum<'a> {
     }
 
     /// The round trip that every commit takes, however fast the disks are.
-    pub fn trip(&self) -> f64 {
+    pub(super) fn trip(&self) -> f64 {
         let mut distances = Vec::from_iter(self.voters.iter().map(|it| self.distance(it)));
         distances.sort_by(f64::total_cmp);
         distances.get(self.size() - 1).copied().unwrap_or(0.0)

@@ -10,7 +10,7 @@ use super::remedies::{self, named, percent, time};
 /// A write of this many milliseconds is slow, even if no rule explains it.
 const SLOW_WRITE: f64 = 5.0;
 
-pub fn report(members: &[Member], duration: Duration) -> Fragment {
+pub(super) fn report(members: &[Member], duration: Duration) -> Fragment {
     let (mut text, diagnosis) = (Fragment::default(), diagnose(members));
     text.paragraph(format!("The servers, measured for {} s. All times are means.", duration.as_secs_f64()));
     let quorum = Quorum::of(members);

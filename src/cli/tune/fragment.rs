@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use ringkeeper_tools::status::sample::printable;
 
 #[derive(Default)]
-pub struct Fragment(String);
+pub(super) struct Fragment(String);
 
 impl Fragment {
     /// Text from a server or a file name may contain a line break, which would end the comment.
@@ -14,31 +14,31 @@ impl Fragment {
     }
 
     /// Begins with an empty line. At the start of the output, that also ends an unterminated last line of zoo.cfg.
-    pub fn paragraph(&mut self, text: impl Display) {
+    pub(super) fn paragraph(&mut self, text: impl Display) {
         self.0.push('\n');
         self.sentence(text);
     }
 
-    pub fn sentence(&mut self, text: impl Display) {
+    pub(super) fn sentence(&mut self, text: impl Display) {
         self.comment(" ", text);
     }
 
-    pub fn item(&mut self, text: impl Display) {
+    pub(super) fn item(&mut self, text: impl Display) {
         self.comment("   ", text);
     }
 
     /// A command that belongs to a procedure, which the operator follows step by step.
-    pub fn step(&mut self, command: impl Display) {
+    pub(super) fn step(&mut self, command: impl Display) {
         self.comment("   $ ", command);
     }
 
     /// Only these lines have five spaces, so that `sed` can extract them as a script.
-    pub fn script_line(&mut self, line: &str) {
+    pub(super) fn script_line(&mut self, line: &str) {
         self.comment("     ", line);
     }
 
     /// `value` must not come from a server.
-    pub fn setting(&mut self, key: &'static str, value: &str) {
+    pub(super) fn setting(&mut self, key: &'static str, value: &str) {
         self.0.extend([key, "=", value, "\n"]);
     }
 }

@@ -9,18 +9,18 @@ use ringkeeper_config::topology::{Topology, listed};
 use ringkeeper_config::{CpuSet, Outside};
 
 /// The directory that contains `sys` and `proc`. It is `/`, except in tests.
-pub struct Root(pub PathBuf);
+pub(super) struct Root(pub PathBuf);
 
 impl Root {
     fn path(&self, file: impl AsRef<Path>) -> PathBuf {
         self.0.join(file.as_ref().strip_prefix("/").unwrap_or(file.as_ref()))
     }
 
-    pub fn text(&self, file: &str) -> String {
+    pub(super) fn text(&self, file: &str) -> String {
         text(&self.path(file))
     }
 
-    pub fn names(&self, folder: &str) -> Vec<String> {
+    pub(super) fn names(&self, folder: &str) -> Vec<String> {
         names(&self.path(folder))
     }
 }
@@ -60,7 +60,7 @@ fn physical_devices(link: &Path) -> BTreeSet<PathBuf> {
 
 /// Where the kernel lists the interrupts of a device.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub enum IrqList {
+pub(super) enum IrqList {
     /// This directory has a file for each number.
     Folder(String),
     /// The directory of each number in /proc/irq has an entry with this name.
@@ -68,7 +68,7 @@ pub enum IrqList {
 }
 
 /// A network card or a disk.
-pub struct Device {
+pub(super) struct Device {
     pub name: String,
     /// The NUMA node.
     pub node: Option<usize>,
@@ -124,7 +124,7 @@ impl Device {
     }
 }
 
-pub struct Host {
+pub(super) struct Host {
     pub root: Root,
     /// The CPU affinity of this process.
     pub affinity: CpuSet,
@@ -143,7 +143,7 @@ pub struct Host {
 
 impl Host {
     /// `disk` is the journal's device, as `MAJOR:MINOR`. Fails if `interface` does not exist.
-    pub fn read(root: Root, affinity: &[usize], disk: &str, interface: Option<&str>) -> Result<Host, String> {
+    pub(super) fn read(root: Root, affinity: &[usize], disk: &str, interface: Option<&str>) -> Result<Host, String> {
         let interfaces = root.names("/sys/class/net");
         if let Some(name) = interface.filter(|name| !interfaces.iter().any(|it| it == name)) {
             return Err(format!("there is no interface {name:?}; this host has {}", interfaces.join(", ")));
@@ -171,23 +171,23 @@ impl Host {
     }
 
     /// Whether two block devices, each as `MAJOR:MINOR`, have a physical disk in common.
-    pub fn share_a_disk(&self, devices: [&str; 2]) -> bool {
+    pub(super) fn share_a_disk(&self, devices: [&str; 2]) -> bool {
         let [one, other] = devices.map(|it| physical_devices(&self.root.path(format!("/sys/dev/block/{it}"))));
         devices[0] == devices[1] || !one.is_disjoint(&other)
     }
 
-    pub fn governor(&self, cpu: usize) -> String {
+    pub(super) fn governor(&self, cpu: usize) -> String {
         self.root.text(&format!("/sys/devices/system/cpu/cpu{cpu}/cpufreq/scaling_governor"))
     }
 
     /// A row of /proc/self/limits: the soft and the hard limit. `None` is unlimited, or unknown.
-    pub fn limit(&self, name: &str) -> [Option<u64>; 2] {
+    pub(super) fn limit(&self, name: &str) -> [Option<u64>; 2] {
         let limits = self.root.text("/proc/self/limits");
         let row = limits.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
         [0, 1].map(|column| row.split_whitespace().nth(column)?.parse().ok())
     }
 
-    pub fn facts(&self) -> Vec<String> {
+    pub(super) fn facts(&self) -> Vec<String> {
         let Topology { cpus, quota } = &self.topology;
         let describe = |node| {
             let cores = BTreeSet::from_iter(cpus.iter().filter(|cpu| cpu.node == node).map(|cpu| cpu.core)).len();

@@ -14,7 +14,7 @@ use super::sync::Latency;
 const SLOW_SYNC: Duration = Duration::from_millis(10);
 const PACKAGED_ZOO_CFG: &str = "/etc/ringkeeper/zoo.cfg";
 
-pub struct Journal<'a> {
+pub(super) struct Journal<'a> {
     /// The present `dataLogDir`.
     pub dir: &'a str,
     /// `None` means the package's default, here and in `user`.
@@ -25,7 +25,7 @@ pub struct Journal<'a> {
 }
 
 /// Returns whether this host's journal should move.
-pub fn advise(text: &mut Fragment, host: &Host, config: &Config, latency: Option<&Latency>) -> bool {
+pub(super) fn advise(text: &mut Fragment, host: &Host, config: &Config, latency: Option<&Latency>) -> bool {
     let why = if latency.is_some_and(|it| it.is_in_memory) {
         "The journal is on a file system in memory: a power failure loses acknowledged writes. Put dataLogDir on a disk."
     } else if host.snapshots_share_journal_disk {
@@ -52,7 +52,7 @@ pub fn advise(text: &mut Fragment, host: &Host, config: &Config, latency: Option
     true
 }
 
-pub fn steps(text: &mut Fragment, journal: &Journal<'_>) {
+pub(super) fn steps(text: &mut Fragment, journal: &Journal<'_>) {
     let usual = "/var/lib/ringkeeper-log";
     let new = if Path::new(journal.dir).starts_with(usual) { "/var/lib/ringkeeper-journal" } else { usual };
     let (old, user) = (quoted(journal.dir), quoted(journal.user.unwrap_or("ringkeeper")));

@@ -2,26 +2,26 @@
 //!
 //! Each change has a file of its own, so following a later report never overwrites an earlier change.
 
-pub const DROP_INS: &str = "/etc/systemd/system/ringkeeper.service.d";
+pub(super) const DROP_INS: &str = "/etc/systemd/system/ringkeeper.service.d";
 
 fn file(path: &str, lines: &[&str], then: &[&str]) -> Vec<String> {
     let install = format!("install -D -m 644 /dev/stdin {path} <<'END'");
     [&[&*install], lines, &["END"], then].concat().into_iter().map(str::to_owned).collect()
 }
 
-pub fn sysctl(key: &str, value: u64) -> Vec<String> {
+pub(super) fn sysctl(key: &str, value: u64) -> Vec<String> {
     let path = format!("/etc/sysctl.d/90-ringkeeper-{}.conf", key.rsplit('.').next().unwrap_or(key));
     file(&path, &[&format!("{key}={value}")], &[&format!("sysctl -p {path}")])
 }
 
 /// For a file in /sys that exists early in the boot.
-pub fn sysfs_value(name: &str, target: &str, value: &str) -> Vec<String> {
+pub(super) fn sysfs_value(name: &str, target: &str, value: &str) -> Vec<String> {
     let path = format!("/etc/tmpfiles.d/ringkeeper-{name}.conf");
     file(&path, &[&format!("w {target} - - - - {value}")], &[&format!("systemd-tmpfiles --create {path}")])
 }
 
 /// For each disk whose name matches `pattern`, and that does not rotate.
-pub fn no_scheduler(pattern: &str) -> Vec<String> {
+pub(super) fn no_scheduler(pattern: &str) -> Vec<String> {
     let rule = format!(
         r#"ACTION=="add|change", SUBSYSTEM=="block", KERNEL=="{pattern}", ATTR{{queue/rotational}}=="0", ATTR{{queue/scheduler}}="none""#
     );
@@ -30,12 +30,12 @@ pub fn no_scheduler(pattern: &str) -> Vec<String> {
 }
 
 /// Lines for the server's unit. They take effect at its next start.
-pub fn drop_in(name: &str, lines: &[&str]) -> Vec<String> {
+pub(super) fn drop_in(name: &str, lines: &[&str]) -> Vec<String> {
     file(&format!("{DROP_INS}/{name}.conf"), &[&["[Service]"], lines].concat(), &["systemctl daemon-reload"])
 }
 
 /// For files that appear only once a driver is loaded, or a network card is up. A script must contain no quotes.
-pub fn at_boot(name: &str, scripts: &[String]) -> Vec<String> {
+pub(super) fn at_boot(name: &str, scripts: &[String]) -> Vec<String> {
     let unit = format!("ringkeeper-{name}.service");
     let description = format!("Description=Tuning for ringkeeper: {name}");
     // With the prefix `-`, systemd logs a failed script and still runs the others.

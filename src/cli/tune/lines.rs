@@ -9,8 +9,8 @@ use ringkeeper_config::{Config, ConfigError, CpuSet};
 use super::host::Host;
 
 /// How long an idle executor should busy-poll, in microseconds: about as long as it takes to wake a sleeping core.
-pub const SPIN_US: u32 = 50;
-pub const SPIN_KEY: &str = "ringkeeper.spinBeforeParkUs";
+pub(super) const SPIN_US: u32 = 50;
+pub(super) const SPIN_KEY: &str = "ringkeeper.spinBeforeParkUs";
 
 /// The keys and their reasons, in the order of [`Cpus`].
 const CPU_KEYS: [(&str, &str); 4] = [
@@ -26,20 +26,20 @@ const CPU_KEYS: [(&str, &str); 4] = [
 /// The CPUs of replication, the shards, the journal and the background threads.
 type Cpus = [CpuSet; 4];
 
-pub struct Line {
+pub(super) struct Line {
     pub key: &'static str,
     pub value: String,
     pub why: &'static str,
 }
 
-pub struct Advice {
+pub(super) struct Advice {
     pub lines: Vec<Line>,
     pub remarks: Vec<String>,
     /// The placement once the lines are appended. `None` if a server could not start here with it.
     pub plan: Option<ThreadPlan>,
 }
 
-pub fn advise(host: &Host, config: &Config) -> Result<Advice, ConfigError> {
+pub(super) fn advise(host: &Host, config: &Config) -> Result<Advice, ConfigError> {
     let (best, present) = (best_plan(host, config)?, ThreadPlan::new(&host.topology, config));
     // A process that is confined to non-isolated CPUs may get others at its next start, so recommend no CPU numbers.
     let is_lent = host.is_confined && !host.topology.cpus.iter().any(|cpu| cpu.is_isolated);
@@ -140,10 +140,10 @@ fn may_spin(host: &Host, plan: &ThreadPlan) -> bool {
         && shards.as_slice().iter().all(is_isolated)
 }
 
-pub fn shard_cpus(plan: &ThreadPlan) -> CpuSet {
+pub(super) fn shard_cpus(plan: &ThreadPlan) -> CpuSet {
     plan.executors.cores.iter().filter_map(|core| core.shard.and(core.cpu)).collect()
 }
 
-pub fn replication_cpu(plan: &ThreadPlan) -> Option<usize> {
+pub(super) fn replication_cpu(plan: &ThreadPlan) -> Option<usize> {
     plan.executors.cores[plan.executors.replica_index()].cpu
 }

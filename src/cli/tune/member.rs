@@ -9,7 +9,7 @@ use super::metrics::{Interval, Scrape};
 const STAGE_METRIC: &str = "ringkeeper_write_stage_seconds";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stage {
+pub(super) enum Stage {
     Queue,
     Judge,
     Disk,
@@ -19,15 +19,16 @@ pub enum Stage {
 }
 
 impl Stage {
-    pub const ALL: [Stage; 6] = [Stage::Queue, Stage::Judge, Stage::Disk, Stage::Quorum, Stage::Apply, Stage::Send];
+    pub(super) const ALL: [Stage; 6] =
+        [Stage::Queue, Stage::Judge, Stage::Disk, Stage::Quorum, Stage::Apply, Stage::Send];
 
-    pub fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         ["queue", "judge", "disk", "quorum", "apply", "send"][self as usize]
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Role {
+pub(super) enum Role {
     #[default]
     Standalone,
     Leader,
@@ -37,28 +38,28 @@ pub enum Role {
 
 /// The writes of a server's own clients.
 #[derive(Clone, Copy, Debug)]
-pub struct Writes {
+pub(super) struct Writes {
     pub count: f64,
     /// The mean time in each stage, in the order of [`Stage::ALL`].
     pub stages: [f64; 6],
 }
 
 impl Writes {
-    pub fn mean(&self) -> f64 {
+    pub(super) fn mean(&self) -> f64 {
         self.stages.iter().sum()
     }
 
-    pub fn stage(&self, stage: Stage) -> f64 {
+    pub(super) fn stage(&self, stage: Stage) -> f64 {
         self.stages[stage as usize]
     }
 
-    pub fn longest_stage(&self) -> Stage {
+    pub(super) fn longest_stage(&self) -> Stage {
         Stage::ALL.into_iter().max_by(|a, b| self.stage(*a).total_cmp(&self.stage(*b))).expect("there are stages")
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Executor {
+pub(super) struct Executor {
     /// Such as `replica+shard0`.
     pub name: String,
     /// The fraction of the time in which it worked.
@@ -71,17 +72,17 @@ pub struct Executor {
 }
 
 impl Executor {
-    pub fn has_replica(&self) -> bool {
+    pub(super) fn has_replica(&self) -> bool {
         self.name.contains("replica")
     }
 
-    pub fn has_shard(&self) -> bool {
+    pub(super) fn has_shard(&self) -> bool {
         self.name.contains("shard")
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Member {
+pub(super) struct Member {
     /// The id, or the address of a server without one.
     pub name: String,
     pub role: Role,
@@ -98,7 +99,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn of(sampled: Sampled) -> Member {
+    pub(super) fn of(sampled: Sampled) -> Member {
         let role = match (sampled.is_voter, &*sampled.state) {
             (None, _) => Role::Standalone,
             (Some(false), _) => Role::Observer,
@@ -158,28 +159,28 @@ impl Member {
         Ok(())
     }
 
-    pub fn stages_are_known(&self) -> bool {
+    pub(super) fn stages_are_known(&self) -> bool {
         self.gap.is_none()
     }
 
-    pub fn is_voter(&self) -> bool {
+    pub(super) fn is_voter(&self) -> bool {
         self.role != Role::Observer
     }
 
-    pub fn write_count(&self) -> f64 {
+    pub(super) fn write_count(&self) -> f64 {
         self.writes.map_or(0.0, |it| it.count)
     }
 
     /// `None` if it has no value.
-    pub fn setting(&self, key: &str) -> Option<&str> {
+    pub(super) fn setting(&self, key: &str) -> Option<&str> {
         self.settings.get(key).map(String::as_str).filter(|it| !it.is_empty())
     }
 
-    pub fn number(&self, key: &str) -> u32 {
+    pub(super) fn number(&self, key: &str) -> u32 {
         self.setting(key).and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
-    pub fn setting_is(&self, key: &str, value: bool) -> bool {
+    pub(super) fn setting_is(&self, key: &str, value: bool) -> bool {
         self.setting(key).is_some_and(|it| it.eq_ignore_ascii_case(&value.to_string()))
     }
 }

@@ -41,7 +41,7 @@ use ringkeeper_tools::status::sample::{SampleArgs, sample};
 
 #[derive(Clone, Debug, Args)]
 #[command(mut_arg("connect_timeout", |arg| arg.default_value("3s").help("How long a member has to answer")))]
-pub struct TuneArgs {
+pub(crate) struct TuneArgs {
     /// The server's zoo.cfg, used to find the journal's disk [default: the disk of the current directory].
     pub zoo_cfg: Option<PathBuf>,
 
@@ -63,7 +63,7 @@ pub struct TuneArgs {
 }
 
 impl TuneArgs {
-    pub fn config(&self) -> Result<Config, ConfigError> {
+    pub(crate) fn config(&self) -> Result<Config, ConfigError> {
         let mut request = self.zoo_cfg.as_ref().map_or_else(Request::without_file, Request::file);
         // The access files do not matter here, and often only the server's user can read them.
         request
@@ -74,7 +74,7 @@ impl TuneArgs {
 }
 
 /// Prints the report. If a part cannot be measured, fails after printing the rest.
-pub fn run(args: &TuneArgs, config: &Config) -> Outcome {
+pub(crate) fn run(args: &TuneArgs, config: &Config) -> Outcome {
     // The servers come first, because timing the disk delays their syncs.
     let measured = if args.measure { advise_ensemble(args) } else { Ok(()) };
     let examines_host = !args.measure || args.zoo_cfg.is_some() || args.interface.is_some();

@@ -10,21 +10,21 @@ use super::member::{Executor, Member, Role};
 
 const PRIORITY_KEY: &str = "ringkeeper.leaderPriority";
 
-pub fn time(ms: f64) -> String {
+pub(super) fn time(ms: f64) -> String {
     format!("{ms:.*} ms", if ms < 1.0 { 3 } else { usize::from(ms < 100.0) })
 }
 
-pub fn percent(fraction: f64) -> String {
+pub(super) fn percent(fraction: f64) -> String {
     format!("{:.0} %", 100.0 * fraction)
 }
 
 /// As in `server 1` or `servers 1, 3`.
-pub fn named(servers: &[&Member]) -> String {
+pub(super) fn named(servers: &[&Member]) -> String {
     let names = Vec::from_iter(servers.iter().map(|it| &*it.name)).join(", ");
     format!("server{} {names}", if servers.len() == 1 { "" } else { "s" })
 }
 
-pub fn describe(text: &mut Fragment, finding: &Finding<'_>, members: &[Member]) {
+pub(super) fn describe(text: &mut Fragment, finding: &Finding<'_>, members: &[Member]) {
     let (servers, quorum) = (&finding.servers[..], Quorum::of(members));
     let (who, trip) = (named(servers), time(quorum.trip()));
     match finding.cause {

@@ -16,7 +16,7 @@ const TIME_MAX: Duration = Duration::from_secs(2);
 /// The types of tmpfs and ramfs in statfs(2).
 const MEMORY_FS_TYPES: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
-pub struct Latency {
+pub(super) struct Latency {
     pub writes: usize,
     pub median: Duration,
     pub p99: Duration,
@@ -30,7 +30,7 @@ impl std::fmt::Display for Latency {
     }
 }
 
-pub fn measure(folder: &Path) -> io::Result<Latency> {
+pub(super) fn measure(folder: &Path) -> io::Result<Latency> {
     let path = folder.join(format!(".ringkeeper-tune-{:016x}", ringkeeper_sys::random::seed()));
     let file = File::create_new(&path)?;
     // The flags: sync every write, and do not treat this as a starting server's first journal file.

@@ -27,7 +27,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn open(mut stream: Stream, idle_timeout: Duration) -> io::Result<(Link, SendRequest<Upload>)> {
+    pub(super) fn open(mut stream: Stream, idle_timeout: Duration) -> io::Result<(Link, SendRequest<Upload>)> {
         let mut link = Link { connection: None, poller: mio::Poll::new()?, idle_timeout, deadline: None };
         stream.register(link.poller.registry(), Token(0))?;
         stream.reregister(link.poller.registry(), Token(0), Interest::READABLE | Interest::WRITABLE)?;
@@ -43,7 +43,7 @@ impl Link {
     ///
     /// [`Socket`] and [`Upload`] return `Pending` without storing a waker. That is safe because this loop polls the
     /// connection anyway: at the start of each call, and after each socket event.
-    pub fn wait<T>(&mut self, mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> io::Result<T> {
+    pub(super) fn wait<T>(&mut self, mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> io::Result<T> {
         let (woken, mut events) = (Arc::new(WakeFlag::default()), Events::with_capacity(1));
         let waker = Waker::from(woken.clone());
         let cx = &mut Context::from_waker(&waker);
@@ -84,7 +84,7 @@ pub(super) fn io_error(error: hyper::Error) -> io::Error {
 pub(super) struct WakeFlag(AtomicBool);
 
 impl WakeFlag {
-    pub fn take(&self) -> bool {
+    pub(super) fn take(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)
     }
 }
@@ -105,11 +105,11 @@ pub(super) struct Upload {
 }
 
 impl Upload {
-    pub fn of(bytes: u64) -> Upload {
+    pub(super) fn of(bytes: u64) -> Upload {
         Upload { bytes_remaining: bytes, ..Upload::default() }
     }
 
-    pub fn chunk(&self) -> MutexGuard<'_, Option<Bytes>> {
+    pub(super) fn chunk(&self) -> MutexGuard<'_, Option<Bytes>> {
         self.chunk.lock().expect("no holder panics")
     }
 }

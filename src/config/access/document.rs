@@ -15,7 +15,7 @@ pub(super) type Pair<'a> = (&'a Spanned<DeString<'a>>, &'a Spanned<DeValue<'a>>)
 pub(super) struct Fault(pub String, pub &'static str);
 
 impl Fault {
-    pub fn new(problem: impl Into<String>, remedy: &'static str) -> Fault {
+    pub(super) fn new(problem: impl Into<String>, remedy: &'static str) -> Fault {
         Fault(problem.into(), remedy)
     }
 }
@@ -28,7 +28,7 @@ pub(super) struct Document<'a> {
 
 impl<'a> Document<'a> {
     /// Fails if the text is not TOML, or contains anything but the two tables.
-    pub fn parse(file: &'a Path, text: &'a str) -> Result<Document<'a>, ConfigError> {
+    pub(super) fn parse(file: &'a Path, text: &'a str) -> Result<Document<'a>, ConfigError> {
         let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
         let mut document = Document { file, line_ends, root: DeTable::new() };
         // Avoid the error's `Display`, which would quote a line that may hold a secret.
@@ -57,11 +57,11 @@ impl<'a> Document<'a> {
     }
 
     /// The keys and values of a table. `None`: the file does not have it.
-    pub fn table(&self, name: &str) -> Option<Vec<Pair<'_>>> {
+    pub(super) fn table(&self, name: &str) -> Option<Vec<Pair<'_>>> {
         self.root.get(name)?.get_ref().as_table().map(in_file_order)
     }
 
-    pub fn line(&self, offset: usize) -> usize {
+    pub(super) fn line(&self, offset: usize) -> usize {
         self.line_ends.partition_point(|end| *end < offset) + 1
     }
 
@@ -69,7 +69,7 @@ impl<'a> Document<'a> {
         Place::Line { file: self.file.into(), line: self.line(offset) }
     }
 
-    pub fn error<T>(&self, part: &Spanned<T>, Fault(problem, remedy): Fault) -> ConfigError {
+    pub(super) fn error<T>(&self, part: &Spanned<T>, Fault(problem, remedy): Fault) -> ConfigError {
         ConfigError::new(ConfigErrorKind::Value, self.place(part.span().start), problem, remedy)
     }
 }

@@ -21,17 +21,17 @@ pub(super) struct HashSize {
 }
 
 impl HashSize {
-    pub fn of(algorithm: DigestAlg) -> HashSize {
+    pub(super) fn of(algorithm: DigestAlg) -> HashSize {
         HashSize::of_hash(digest_id(algorithm, b"").trim_start_matches(':')).expect("every algorithm's size is listed")
     }
 
     /// The size of a Base64 hash. `None` if no supported algorithm produces that size.
-    pub fn of_hash(hash: &str) -> Option<HashSize> {
+    pub(super) fn of_hash(hash: &str) -> Option<HashSize> {
         let bytes = STANDARD.decode(hash).ok()?.len();
         [20, 28, 32, 48, 64].contains(&bytes).then_some(HashSize { bytes })
     }
 
-    pub fn check(self, hash: &str) -> Result<(), Fault> {
+    pub(super) fn check(self, hash: &str) -> Result<(), Fault> {
         match HashSize::of_hash(hash) {
             Some(found) if found == self => Ok(()),
             Some(HashSize { bytes }) => Err(Fault(
@@ -54,7 +54,7 @@ pub(super) struct EntryReader<'a> {
 impl EntryReader<'_> {
     /// Parses an entry into an ACL with the id that a matching client has. The caller prefixes errors with "entry N of
     /// PATH".
-    pub fn read(&self, text: &str) -> Result<Acl, Fault> {
+    pub(super) fn read(&self, text: &str) -> Result<Acl, Fault> {
         if !is_all_visible(text) {
             let remedy = "type it again, and save the file as UTF-8";
             return Err(Fault::new("has an invisible or undecodable character", remedy));

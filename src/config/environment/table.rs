@@ -45,7 +45,7 @@ pub const VARIABLES: &[(&str, &[&str], Form, &str)] = &[
 ];
 
 /// For each key store and trust store: the prefix of its settings, and the prefix of its variables.
-pub const STORES: [(&str, &str); 4] = [
+pub(super) const STORES: [(&str, &str); 4] = [
     ("ssl.keyStore", "ZOO_TLS_CLIENT_KEYSTORE"),
     ("ssl.trustStore", "ZOO_TLS_CLIENT_TRUSTSTORE"),
     ("ssl.quorum.keyStore", "ZOO_TLS_QUORUM_KEYSTORE"),

@@ -29,7 +29,7 @@ const UNSET: u32 = 0x10_0000;
 const UNCERTAINTIES_MAX: usize = 0xfff0;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Uncertainty {
+pub(crate) struct Uncertainty {
     pub place: Place,
     /// The construct whose result is unknown, or the name of an unset variable. It never contains a value, which may be
     /// a secret.
@@ -38,7 +38,7 @@ pub struct Uncertainty {
 
 /// The meaning of a sentinel character in a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mark {
+pub(crate) enum Mark {
     /// Stands for unknown text.
     Unknown(usize),
     /// Stands for an unset variable, which expands to nothing.
@@ -46,7 +46,7 @@ pub enum Mark {
 }
 
 impl Mark {
-    pub fn of(c: char) -> Option<Mark> {
+    pub(crate) fn of(c: char) -> Option<Mark> {
         let unset = u32::from(c).checked_sub(UNSET).map(|index| Mark::Unset(index as usize));
         unset.or(u32::from(c).checked_sub(UNKNOWN).map(|index| Mark::Unknown(index as usize)))
     }
@@ -61,23 +61,23 @@ impl Mark {
 }
 
 /// A value without its marks.
-pub fn without_marks(value: &str) -> String {
+pub(crate) fn without_marks(value: &str) -> String {
     value.chars().filter(|c| Mark::of(*c).is_none()).collect()
 }
 
 /// The first part of a value that is not known: its offset and its uncertainty.
-pub fn unknown(value: &str) -> Option<(usize, usize)> {
+pub(crate) fn unknown(value: &str) -> Option<(usize, usize)> {
     value
         .char_indices()
         .find_map(|(at, c)| if let Mark::Unknown(uncertainty) = Mark::of(c)? { Some((at, uncertainty)) } else { None })
 }
 
 /// The value of a variable (`None` after `unset`), and the location of the last assignment.
-pub type Assigned = (Option<String>, Place);
+pub(crate) type Assigned = (Option<String>, Place);
 
 /// One way through the scripts.
 #[derive(Clone, Default, Debug)]
-pub struct ExecutionPath {
+pub(crate) struct ExecutionPath {
     pub variables: BTreeMap<String, Assigned>,
     /// For each condition with an unknown result: the index of its uncertainty, and the result that was assumed.
     pub guesses: Vec<(usize, bool)>,
@@ -88,7 +88,7 @@ pub struct ExecutionPath {
 
 /// The result of interpreting the scripts.
 #[derive(Default, Debug)]
-pub struct Interpretation {
+pub(crate) struct Interpretation {
     /// Never empty.
     pub executions: Vec<ExecutionPath>,
     pub uncertainties: Vec<Uncertainty>,
@@ -99,7 +99,11 @@ pub struct Interpretation {
 }
 
 /// Sources those of `files` that exist. `predefined` are variables beside those of the environment, and win over them.
-pub fn interpret_scripts(files: &[PathBuf], predefined: &[(&str, String)], outside: &dyn Outside) -> Interpretation {
+pub(crate) fn interpret_scripts(
+    files: &[PathBuf],
+    predefined: &[(&str, String)],
+    outside: &dyn Outside,
+) -> Interpretation {
     let mut run = Run::new(predefined, outside);
     let (mut executions, mut guesses) = (Vec::new(), Vec::new());
     loop {

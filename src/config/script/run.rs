@@ -24,7 +24,7 @@ const DEPTH_MAX: usize = 100;
 const GUESSED_ITERATIONS: usize = 2;
 
 /// Whether a command succeeds. `Err` means unknown, and holds the index of the uncertainty.
-pub type Status = Result<bool, usize>;
+pub(super) type Status = Result<bool, usize>;
 
 /// A pending jump, which skips the following commands.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ enum Jump {
     Exit,
 }
 
-pub struct Run<'a> {
+pub(super) struct Run<'a> {
     pub outside: &'a dyn Outside,
     /// Predefined variables, which override the environment.
     predefined: &'a [(&'a str, String)],
@@ -67,7 +67,7 @@ fn is_assignment(word: &Word) -> bool {
 }
 
 impl<'a> Run<'a> {
-    pub fn new(predefined: &'a [(&'a str, String)], outside: &'a dyn Outside) -> Run<'a> {
+    pub(super) fn new(predefined: &'a [(&'a str, String)], outside: &'a dyn Outside) -> Run<'a> {
         Run {
             outside,
             predefined,
@@ -89,7 +89,7 @@ impl<'a> Run<'a> {
     }
 
     /// Runs all files once with `planned_guesses`, and returns that execution.
-    pub fn once(&mut self, files: &[PathBuf], planned_guesses: Vec<bool>) -> ExecutionPath {
+    pub(super) fn once(&mut self, files: &[PathBuf], planned_guesses: Vec<bool>) -> ExecutionPath {
         (self.planned_guesses, self.jump) = (planned_guesses, None);
         self.functions.clear();
         for file in files {
@@ -108,7 +108,7 @@ impl<'a> Run<'a> {
     }
 
     /// Records an uncertainty at the current line, unless it is already known, and returns its index.
-    pub fn uncertainty(&mut self, what: &str) -> usize {
+    pub(super) fn uncertainty(&mut self, what: &str) -> usize {
         let (uncertainty, uncertainties) = (self.at_current_line(what), &mut self.interpretation.uncertainties);
         uncertainties.iter().position(|known| *known == uncertainty).unwrap_or_else(|| {
             uncertainties.truncate(UNCERTAINTIES_MAX);
@@ -118,14 +118,14 @@ impl<'a> Run<'a> {
     }
 
     /// Records that any variable may have changed.
-    pub fn mark_variables_unknown(&mut self, uncertainty: usize) -> Status {
+    pub(super) fn mark_variables_unknown(&mut self, uncertainty: usize) -> Status {
         if !self.execution.untracked_commands.contains(&uncertainty) {
             self.execution.untracked_commands.push(uncertainty);
         }
         Err(uncertainty)
     }
 
-    pub fn give_up(&mut self, what: &str) -> Status {
+    pub(super) fn give_up(&mut self, what: &str) -> Status {
         let uncertainty = self.uncertainty(what);
         self.mark_variables_unknown(uncertainty)
     }
@@ -138,7 +138,7 @@ impl<'a> Run<'a> {
     }
 
     /// Returns the status if it is known. Otherwise takes the next planned guess, and records it in the execution.
-    pub fn known_or_guess(&mut self, status: Status) -> bool {
+    pub(super) fn known_or_guess(&mut self, status: Status) -> bool {
         status.unwrap_or_else(|uncertainty| {
             let outcome = self.planned_guesses.get(self.execution.guesses.len()) == Some(&true);
             self.execution.guesses.push((uncertainty, outcome));
@@ -146,7 +146,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    pub fn get(&self, name: &str) -> Option<String> {
+    pub(super) fn get(&self, name: &str) -> Option<String> {
         let predefined = || self.predefined.iter().find(|it| it.0 == name).map(|it| it.1.clone());
         match self.execution.variables.get(name) {
             Some((value, _)) => value.clone(),
@@ -154,7 +154,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub fn set(&mut self, name: &str, value: Option<String>) {
+    pub(super) fn set(&mut self, name: &str, value: Option<String>) {
         self.execution.variables.insert(name.to_owned(), (value, self.at_current_line("").place));
     }
 
@@ -206,7 +206,7 @@ impl<'a> Run<'a> {
         status
     }
 
-    pub fn script(&mut self, script: &Script) -> Status {
+    pub(super) fn script(&mut self, script: &Script) -> Status {
         let mut status = Ok(true);
         for (line, command) in script {
             if self.jump.is_some() {
@@ -228,7 +228,7 @@ impl<'a> Run<'a> {
     }
 
     /// Runs `script` in a subshell.
-    pub fn subshell(&mut self, script: &Script) -> Status {
+    pub(super) fn subshell(&mut self, script: &Script) -> Status {
         let before = (
             self.execution.variables.clone(),
             self.functions.clone(),

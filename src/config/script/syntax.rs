@@ -6,7 +6,7 @@ use std::rc::Rc;
 const DEPTH_MAX: usize = 40;
 
 #[derive(Debug)]
-pub enum Piece {
+pub(super) enum Piece {
     Text(String),
     /// `$NAME`, or `${NAME}` with an operator such as `:-` and its word.
     Variable(String, Option<(&'static str, Word)>),
@@ -18,13 +18,13 @@ pub enum Piece {
 }
 
 /// The pieces of a shell word. The boolean is true for a quoted piece.
-pub type Word = Vec<(Piece, bool)>;
+pub(super) type Word = Vec<(Piece, bool)>;
 
 /// Commands with their line numbers.
-pub type Script = Vec<(usize, Command)>;
+pub(super) type Script = Vec<(usize, Command)>;
 
 #[derive(Debug)]
-pub enum Command {
+pub(super) enum Command {
     /// `words` holds the assignments, the command's name and its arguments. `input` is the file after a `<`. An array
     /// is one word, with spaces between its elements.
     Simple {
@@ -58,18 +58,18 @@ enum Quoting {
 }
 
 /// The error is the number of the line that cannot be parsed.
-pub fn parse(text: &str) -> Result<Script, usize> {
+pub(super) fn parse(text: &str) -> Result<Script, usize> {
     Parser { rest: text, line: 1, depth: 0, heredoc_delimiters: Vec::new() }.parse_to_end()
 }
 
 /// The length of the name that `text` begins with.
-pub fn name_bytes(text: &str) -> usize {
+pub(super) fn name_bytes(text: &str) -> usize {
     let length = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
     if text.starts_with(|c: char| c.is_ascii_digit()) { 0 } else { length }
 }
 
 /// For `NAME=` and `NAME+=`: the name, whether it appends, and the rest.
-pub fn assignment(text: &str) -> Option<(&str, bool, &str)> {
+pub(super) fn assignment(text: &str) -> Option<(&str, bool, &str)> {
     let (name, rest) = text.split_at(name_bytes(text));
     let appended = rest.strip_prefix('+');
     Some((name, appended.is_some(), appended.unwrap_or(rest).strip_prefix('=')?)).filter(|_| !name.is_empty())

@@ -13,7 +13,7 @@ use super::run::{Run, Status};
 use super::syntax::{Piece, Word};
 use super::{Mark, unknown, without_marks};
 
-pub const VALUE_BYTES_MAX: usize = 64 << 10;
+pub(super) const VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// Variables that bash sets by itself.
 const SHELL_VARIABLES: [&str; 12] = [
@@ -32,14 +32,14 @@ const SHELL_VARIABLES: [&str; 12] = [
 ];
 
 /// The characters of a glob pattern. The boolean is true for a literal character.
-pub type Pattern = Vec<(char, bool)>;
+pub(super) type Pattern = Vec<(char, bool)>;
 
-pub fn literal_pattern(text: &str) -> Pattern {
+pub(super) fn literal_pattern(text: &str) -> Pattern {
     text.chars().map(|c| (c, true)).collect()
 }
 
 /// Matches `value` against a pattern with `*` and `?`. Returns `Err` if a part of either is unknown.
-pub fn matches(pattern: &Pattern, value: &str) -> Status {
+pub(super) fn matches(pattern: &Pattern, value: &str) -> Status {
     let written: String = pattern.iter().map(|(c, _)| c).collect();
     // A lone `*` matches even an unknown value.
     if let Some((_, uncertainty)) = unknown(&written).or(unknown(value).filter(|_| pattern[..] != [('*', false)])) {
@@ -72,17 +72,17 @@ impl Run<'_> {
         Mark::Unknown(self.uncertainty(what)).text()
     }
 
-    pub fn bounded(&mut self, value: String) -> String {
+    pub(super) fn bounded(&mut self, value: String) -> String {
         if value.len() > VALUE_BYTES_MAX { self.unknown("the value is too long") } else { value }
     }
 
     /// As in an assignment: the result is not split.
-    pub fn expand(&mut self, word: &Word) -> String {
+    pub(super) fn expand(&mut self, word: &Word) -> String {
         let whole = word.iter().map(|(piece, is_quoted)| self.piece(piece, *is_quoted)).collect();
         self.bounded(whole)
     }
 
-    pub fn pattern(&mut self, word: &Word) -> Pattern {
+    pub(super) fn pattern(&mut self, word: &Word) -> Pattern {
         let mut pattern = Pattern::new();
         for (piece, is_quoted) in word {
             let text = self.piece(piece, *is_quoted);
@@ -94,7 +94,7 @@ impl Run<'_> {
     }
 
     /// Expands words as the arguments of a command: unquoted text is split at whitespace.
-    pub fn fields(&mut self, words: &[Word]) -> Vec<String> {
+    pub(super) fn fields(&mut self, words: &[Word]) -> Vec<String> {
         let mut fields = Vec::new();
         for word in words {
             let mut field: Option<String> = None;
@@ -200,13 +200,13 @@ impl Run<'_> {
     }
 
     /// `test` and `[`
-    pub fn test(&mut self, arguments: &[String]) -> Status {
+    pub(super) fn test(&mut self, arguments: &[String]) -> Status {
         let patterns: Vec<Pattern> = arguments.iter().map(|it| literal_pattern(it)).collect();
         self.condition(&patterns, ["-o", "-a"])
     }
 
     /// `[[ ]]`
-    pub fn extended_test(&mut self, words: &[Word]) -> Status {
+    pub(super) fn extended_test(&mut self, words: &[Word]) -> Status {
         let patterns: Vec<Pattern> = words.iter().map(|word| self.pattern(word)).collect();
         self.condition(&patterns, ["||", "&&"])
     }

@@ -50,16 +50,16 @@ impl CallerAccess {
     }
 
     /// False without an access file, and in report mode, where refusals are only recorded.
-    pub fn is_enforced(&self) -> bool {
+    pub(crate) fn is_enforced(&self) -> bool {
         self.enforcer.as_ref().is_some_and(|it| it.enforced().is_some())
     }
 
     /// Whether the rules allow the action. A refusal is not recorded, so use this to leave paths out of an answer.
-    pub fn allows(&self, action: Action, path: &str) -> bool {
+    pub(crate) fn allows(&self, action: Action, path: &str) -> bool {
         self.passes(|enforcer, who| enforcer.would_allow(who, action, path.as_bytes()))
     }
 
-    pub fn require(&self, action: Action, path: &str, recording: Recording) -> Result<(), Failure> {
+    pub(crate) fn require(&self, action: Action, path: &str, recording: Recording) -> Result<(), Failure> {
         let is_allowed = match recording {
             Recording::On => {
                 self.passes(|enforcer, who| enforcer.allows_at(Port::Admin, who, action, Some(path.as_bytes())))
@@ -70,19 +70,19 @@ impl CallerAccess {
     }
 
     /// Requires the actions in every subtree that has a rule. For requests that cover all znodes, such as a snapshot.
-    pub fn require_everywhere(&self, actions: &[Action]) -> Result<(), Failure> {
+    pub(crate) fn require_everywhere(&self, actions: &[Action]) -> Result<(), Failure> {
         let refused =
             actions.iter().find(|action| !self.passes(|it, who| it.allows_at(Port::Admin, who, **action, None)));
         refused.map_or(Ok(()), |action| Err(refusal(*action, "every listed subtree")))
     }
 
     /// Whether the rules allow the action in every listed subtree. A refusal is not recorded.
-    pub fn allows_everywhere(&self, action: Action) -> bool {
+    pub(crate) fn allows_everywhere(&self, action: Action) -> bool {
         self.passes(|it, who| it.enforced().is_none_or(|rules| rules.decide_everywhere(who, action).is_ok()))
     }
 
     /// Fails if the caller has given the name of a user in the access file with a wrong password.
-    pub fn check_password(&self) -> Result<(), Failure> {
+    pub(crate) fn check_password(&self) -> Result<(), Failure> {
         match self.passes(|enforcer, who| enforcer.allows_login(Port::Admin, who)) {
             true => Ok(()),
             false => Err(Failure::new(StatusCode::UNAUTHORIZED, "the password of this user is wrong")),
@@ -90,7 +90,7 @@ impl CallerAccess {
     }
 
     /// Whether the caller has logged in with one of these schemes. A digest user counts only if `[users]` lists it.
-    pub fn has_checked_login(&self, schemes: &[String]) -> bool {
+    pub(crate) fn has_checked_login(&self, schemes: &[String]) -> bool {
         self.passes(|enforcer, who| enforcer.admits(Port::Admin, who, schemes))
     }
 }

@@ -147,12 +147,12 @@ fn encode(state: Frozen, mut write: impl FnMut(&[u8]) -> Result<(), ConvertError
 }
 
 impl SnapshotBody {
-    pub fn headers(&self) -> [(&'static str, String); 2] {
+    pub(super) fn headers(&self) -> [(&'static str, String); 2] {
         [("last_zxid", self.state.zxid.to_string()), ("snapshot_size", self.bytes.to_string())]
     }
 
     /// Counts the snapshot as a success without sending it, for a caller that wants it only on the server's disk.
-    pub fn leave_unsent(mut self) {
+    pub(super) fn leave_unsent(mut self) {
         self.permit.has_succeeded = true;
     }
 }

@@ -46,7 +46,7 @@ pub(crate) struct CodedFailure {
 }
 
 impl CodedFailure {
-    pub fn respond_with(&self, body: impl IntoResponse) -> Response {
+    pub(crate) fn respond_with(&self, body: impl IntoResponse) -> Response {
         (self.failure.status, [(codes::HEADER, self.code.name())], body).into_response()
     }
 }

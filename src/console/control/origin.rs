@@ -8,20 +8,20 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, header};
 use ringkeeper_config::ConsoleConfig;
 
-pub const FORWARDED_FOR: &str = "x-forwarded-for";
+pub(crate) const FORWARDED_FOR: &str = "x-forwarded-for";
 
-pub fn is_proxied(headers: &HeaderMap) -> bool {
+pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
     [FORWARDED_FOR, "forwarded", "x-real-ip"].iter().any(|name| headers.contains_key(*name))
 }
 
 /// The header `Host` without port and brackets: empty if it cannot be parsed, `None` if it is absent.
-pub fn host(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn host(headers: &HeaderMap) -> Option<String> {
     let authority = Authority::try_from(headers.get(header::HOST)?.as_bytes());
     Some(authority.map(|it| it.host().trim_matches(['[', ']']).to_owned()).unwrap_or_default())
 }
 
 /// Whether `host` is an address, `localhost`, or in `ringkeeper.consoleHosts`. The caller adds the members' names.
-pub fn is_allowed_host(host: &str, config: &ConsoleConfig) -> bool {
+pub(crate) fn is_allowed_host(host: &str, config: &ConsoleConfig) -> bool {
     let mut names = config.hosts.iter().map(String::as_str).chain(["localhost"]);
     host.parse::<IpAddr>().is_ok() || names.any(|name| name.eq_ignore_ascii_case(host))
 }

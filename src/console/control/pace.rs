@@ -14,12 +14,12 @@ pub(super) struct Pace {
 
 impl Pace {
     /// `None` means no limit.
-    pub fn new(bytes_per_second: Option<NonZeroU64>) -> Pace {
+    pub(super) fn new(bytes_per_second: Option<NonZeroU64>) -> Pace {
         Pace { bytes_per_second, next: None }
     }
 
     /// Waits until a chunk of `bytes`, ready at `now`, may be sent. `sleep` returns the time at which it woke.
-    pub fn wait(&mut self, bytes: usize, now: Instant, mut sleep: impl FnMut(Duration) -> Instant) {
+    pub(super) fn wait(&mut self, bytes: usize, now: Instant, mut sleep: impl FnMut(Duration) -> Instant) {
         let Some(rate) = self.bytes_per_second else { return };
         let interval = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
         // If sending has fallen behind the schedule, make up for at most `WAKEUP_TOLERANCE`. So a stall is not followed

@@ -35,7 +35,7 @@ struct Kerberos {
 
 impl SaslLogins {
     /// Errors: the keytab cannot be used.
-    pub fn open(config: &Config) -> Result<SaslLogins, String> {
+    pub(super) fn open(config: &Config) -> Result<SaslLogins, String> {
         let keytab = config.auth.login.as_ref().and_then(|login| login.mechanism.keytab());
         let kerberos = keytab.map(Acceptor::open_for_http).transpose()?.map(|acceptor| Kerberos {
             principals: Principals { default_realm: acceptor.default_realm.clone(), ..config.auth.principals.clone() },
@@ -70,7 +70,7 @@ pub(crate) struct KerberosUser(Result<String, Failure>);
 impl KerberosUser {
     /// Returns `None` if the request has no ticket. A rejected ticket is an error, so the request does not continue
     /// anonymously.
-    pub fn of(request: &Parts) -> Result<Option<&str>, Failure> {
+    pub(crate) fn of(request: &Parts) -> Result<Option<&str>, Failure> {
         request.extensions.get::<KerberosUser>().map(|user| user.0.as_deref().map_err(Failure::clone)).transpose()
     }
 }

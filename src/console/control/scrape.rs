@@ -26,7 +26,7 @@ pub(super) struct Scrapes {
 }
 
 impl Scrapes {
-    pub fn new(config: &HttpConfig) -> Scrapes {
+    pub(super) fn new(config: &HttpConfig) -> Scrapes {
         Scrapes {
             exporter: Mutex::new(Exporter::new(config.counters_end_with_total)),
             started: Instant::now(),

@@ -55,13 +55,13 @@ pub(crate) struct LimitUsage {
 }
 
 impl LimitUsage {
-    pub fn is_near(&self) -> bool {
+    pub(crate) fn is_near(&self) -> bool {
         self.ratio >= WARNING_RATIO
     }
 
     /// The znode's path, shortened for display. `None` unless the caller may read the znode and all its ancestors.
     /// `may_read` is called for each ancestor's ACL (`guards`) and for the znode's own, always with the znode's path.
-    pub fn path_for(&self, may_read: impl Fn(&str, &AclList) -> bool) -> Option<String> {
+    pub(crate) fn path_for(&self, may_read: impl Fn(&str, &AclList) -> bool) -> Option<String> {
         let ZnodeInfo { guards, acl, znode, .. } = &self.info;
         guards
             .below("/")
@@ -80,7 +80,7 @@ pub(crate) struct LimitUsages {
 
 impl Scanner {
     /// Runs as long as the server.
-    pub async fn run(self: Arc<Self>, machines: Machines) {
+    pub(super) async fn run(self: Arc<Self>, machines: Machines) {
         loop {
             let is_first = locked(&self.extremes).is_none();
             sleep(if is_first { Duration::from_secs(1) } else { CHECK_EVERY }).await;

@@ -40,7 +40,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub fn ending_with(Visited { change, op, .. }: &Visited) -> Run {
+    pub(super) fn ending_with(Visited { change, op, .. }: &Visited) -> Run {
         Run {
             summary: Accident::ending_with(change.clone(), Some(*op)),
             op: *op,
@@ -51,18 +51,18 @@ impl Run {
         }
     }
 
-    pub fn has_paused_since(&self, time: WallMs) -> bool {
+    pub(super) fn has_paused_since(&self, time: WallMs) -> bool {
         self.start_time.0.saturating_sub(time.0) > if self.op == Op::SetData { VALUE_PAUSE_MS } else { PAUSE_MS }
     }
 
     /// Whether this older change, of the run's session and kind, belongs to the run. A transaction is never split.
-    pub fn continues_with(&self, Visited { change, path_hash, .. }: &Visited) -> bool {
+    pub(super) fn continues_with(&self, Visited { change, path_hash, .. }: &Visited) -> bool {
         change.zxid == self.summary.first
             || !(self.has_paused_since(change.time) || self.is_interrupted || self.repeated.contains(path_hash))
     }
 
     /// Takes the next older change of the run's session. Only a change of the run's kind joins the run.
-    pub fn add_older(&mut self, Visited { change, op, path_hash, .. }: &Visited, may_grow: bool) {
+    pub(super) fn add_older(&mut self, Visited { change, op, path_hash, .. }: &Visited, may_grow: bool) {
         if *op == self.op {
             self.summary.add_older(change);
             self.start_time = change.time;
@@ -76,7 +76,7 @@ impl Run {
         }
     }
 
-    pub fn may_grow(&self) -> bool {
+    pub(super) fn may_grow(&self) -> bool {
         self.repeated.len() < PATHS_MAX
     }
 }
@@ -109,7 +109,7 @@ pub(super) struct Runs<'a> {
 }
 
 impl<'a> Runs<'a> {
-    pub fn new(query: &'a AccidentQuery) -> Runs<'a> {
+    pub(super) fn new(query: &'a AccidentQuery) -> Runs<'a> {
         Runs {
             query,
             sessions: BTreeMap::new(),
@@ -124,7 +124,7 @@ impl<'a> Runs<'a> {
     }
 
     /// Takes the next older change. Returns whether the search goes on.
-    pub fn add_older(&mut self, visited: &Visited) -> bool {
+    pub(super) fn add_older(&mut self, visited: &Visited) -> bool {
         let Visited { change, op, path_hash, .. } = visited;
         if self.query.session.is_some_and(|it| it != change.session) || is_system(&change.path) {
             return true;
@@ -179,7 +179,7 @@ impl<'a> Runs<'a> {
         true
     }
 
-    pub fn finish(self, known: Known) -> LastAccident {
+    pub(super) fn finish(self, known: Known) -> LastAccident {
         let (mut by_kind, mut newest_omitted) = (BTreeMap::<Op, Vec<Accident>>::new(), self.newest_omitted);
         for Session { open, mut closed, burst: (burst, _) } in self.sessions.into_values() {
             for (op, run) in open.into_iter().filter(|(_, run)| run.has_effect) {

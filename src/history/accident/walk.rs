@@ -27,7 +27,7 @@ pub(super) struct Visited {
 
 impl Visited {
     /// Returns `None` for a change that no client asked for, such as the removal of an empty container.
-    pub fn of(change: Change) -> Option<Visited> {
+    pub(super) fn of(change: Change) -> Option<Visited> {
         Some(Visited {
             op: Op::parse(&change.op).filter(|_| change.session != SessionId::NONE)?,
             path_hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(&change.path),
@@ -86,7 +86,7 @@ pub(super) struct Walk<'a> {
 impl Walk<'_> {
     /// Calls `visit` with each change, newest first, until it returns false. Skips the creations and deletions of
     /// ephemeral znodes.
-    pub fn visit_newest_first(&mut self, visit: &mut dyn FnMut(Visited) -> bool) -> Result<(), Error> {
+    pub(super) fn visit_newest_first(&mut self, visit: &mut dyn FnMut(Visited) -> bool) -> Result<(), Error> {
         let mut visit = |visited: Visited| visited.is_ephemeral || visit(visited);
         let (timeline, keys, mut queue) = (self.timeline, Key::subtree(self.path), DelayQueue::default());
         let through = timeline.source.through;

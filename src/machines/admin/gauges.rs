@@ -15,7 +15,7 @@ use super::render::{Totals, last_min_max};
 
 /// The value of a metric. It is printed as Java prints it.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Value<'a> {
+pub(super) enum Value<'a> {
     Integer(i64),
     Float(f64),
     Text(&'a str),
@@ -70,7 +70,7 @@ pub(super) struct GaugeInputs<'a> {
 }
 
 impl<'a> GaugeInputs<'a> {
-    pub fn of(report: &'a Report) -> GaugeInputs<'a> {
+    pub(super) fn of(report: &'a Report) -> GaugeInputs<'a> {
         let replica = &report.replica;
         let member = replica.member.as_ref().filter(|_| replica.service != Service::ReadOnly);
         let leading = member.and_then(|member| member.leading.as_ref());

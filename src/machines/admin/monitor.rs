@@ -83,21 +83,21 @@ pub(super) static PER_NAMESPACE: [(&str, NamespaceField, &str); 2] = [
 pub(super) struct MetricSources<'a>(pub Vec<&'a Metrics>);
 
 impl<'a> MetricSources<'a> {
-    pub fn of(report: &'a Report) -> MetricSources<'a> {
+    pub(super) fn of(report: &'a Report) -> MetricSources<'a> {
         let shards = report.shards.iter().filter_map(|shard| shard.metrics.as_deref());
         MetricSources(shards.chain(report.replica.metrics.as_deref()).collect())
     }
 
     /// The name, count and help text of every counter. `Counter` has ZooKeeper's counters. `Limit` counts how often
     /// clients hit one of ringkeeper's own limits, and `Extra` counts uses of features that ZooKeeper lacks.
-    pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64, &'static str)> {
+    pub(super) fn counters(&self) -> impl Iterator<Item = (&'static str, u64, &'static str)> {
         let counter = |it: &Counter| (it.name(), self.0.iter().map(|source| source.counter(*it)).sum(), it.help());
         let limit = |it: &Limit| (it.name(), self.0.iter().map(|source| source.met(*it)).sum(), it.help());
         let extra = |it: &Extra| (it.name(), self.0.iter().map(|source| source.extra(*it)).sum(), it.help());
         Counter::ALL.iter().map(counter).chain(Limit::ALL.iter().map(limit)).chain(Extra::ALL.iter().map(extra))
     }
 
-    pub fn quota_exceeded(&self) -> BTreeMap<&'a str, u64> {
+    pub(super) fn quota_exceeded(&self) -> BTreeMap<&'a str, u64> {
         let mut refused: BTreeMap<&str, u64> = BTreeMap::new();
         for (namespace, count) in self.0.iter().flat_map(|source| &source.quota_exceeded) {
             *refused.entry(namespace).or_default() += count;
@@ -105,13 +105,13 @@ impl<'a> MetricSources<'a> {
         refused
     }
 
-    pub fn merged(&self, part: impl Fn(&Metrics) -> &Summary) -> Summary {
+    pub(super) fn merged(&self, part: impl Fn(&Metrics) -> &Summary) -> Summary {
         let mut combined = Summary::default();
         self.0.iter().for_each(|source| combined.merge(part(source)));
         combined
     }
 
-    pub fn namespaces(&self, field: NamespaceField) -> BTreeMap<&'a str, Summary> {
+    pub(super) fn namespaces(&self, field: NamespaceField) -> BTreeMap<&'a str, Summary> {
         let mut combined: BTreeMap<&str, Summary> = BTreeMap::new();
         for (namespace, summary) in self.0.iter().flat_map(|source| field(source).iter()) {
             combined.entry(namespace).or_default().merge(summary);

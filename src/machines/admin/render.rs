@@ -164,7 +164,7 @@ pub(super) struct Totals<'a> {
 }
 
 impl<'a> Totals<'a> {
-    pub fn of(report: &'a Report) -> Totals<'a> {
+    pub(super) fn of(report: &'a Report) -> Totals<'a> {
         static NO_TREE: TreeReport = TreeReport {
             znode_count: 0,
             ephemeral_count: 0,

@@ -133,7 +133,7 @@ impl Replica {
 
 impl Core {
     /// The outcome that ending this global session would have. Changes nothing.
-    pub fn ending_of(&self, session: SessionId) -> Ending {
+    pub(super) fn ending_of(&self, session: SessionId) -> Ending {
         match self.sessions.table.contains(session) {
             true => Ending::Begun { ephemerals: self.tree.ephemeral_count_of(session) },
             false => Ending::Unknown,

@@ -49,12 +49,12 @@ pub(super) fn requester<'a>(ids: &'a [Id], peer: &SocketAddr) -> Requester<'a> {
 impl Access {
     /// Whether the client may get an event of `path`.
     #[inline]
-    pub fn allows_event(&self, c: &Conn, path: &str) -> bool {
+    pub(super) fn allows_event(&self, c: &Conn, path: &str) -> bool {
         self.enforcer.as_ref().is_none_or(|it| it.allows(&requester(&c.ids, &c.peer), Action::Read, path.as_bytes()))
     }
 
     /// As [`Access::allows_event`], without recording a refusal.
-    pub fn would_allow_event(&self, c: &Conn, path: &str) -> bool {
+    pub(super) fn would_allow_event(&self, c: &Conn, path: &str) -> bool {
         self.enforcer
             .as_ref()
             .is_none_or(|it| it.would_allow(&requester(&c.ids, &c.peer), Action::Read, path.as_bytes()))
@@ -62,21 +62,21 @@ impl Access {
 
     /// Whether the client has the login that `enforce.auth.schemes` demands for a request.
     #[inline(always)]
-    pub fn check_required_login(&self, settings: &Settings, c: &Conn) -> bool {
+    pub(super) fn check_required_login(&self, settings: &Settings, c: &Conn) -> bool {
         settings.enforced_schemes.is_empty()
             || self.has_login(settings, c, |it, who, enforced| it.admits(Port::Client, who, enforced))
     }
 
     /// As [`Access::check_required_login`], without recording a refusal.
     #[inline(always)]
-    pub fn would_accept_login(&self, settings: &Settings, c: &Conn) -> bool {
+    pub(super) fn would_accept_login(&self, settings: &Settings, c: &Conn) -> bool {
         settings.enforced_schemes.is_empty() || self.has_login(settings, c, Enforcer::would_admit)
     }
 
     /// Whether the client really has the required login. Unlike [`Access::check_required_login`], this makes no
     /// exception for report mode and records nothing.
     #[inline(always)]
-    pub fn has_checked_login(&self, settings: &Settings, c: &Conn) -> bool {
+    pub(super) fn has_checked_login(&self, settings: &Settings, c: &Conn) -> bool {
         settings.enforced_schemes.is_empty() || self.has_login(settings, c, Enforcer::has_checked_login)
     }
 
@@ -98,7 +98,7 @@ impl Access {
 
     /// Counts and logs the refusals of the present rules since the last call. The log does not name their paths,
     /// because its readers may not be allowed to see them.
-    pub fn log_refusals(&mut self, metrics: &mut Metrics, now: Instant) {
+    pub(super) fn log_refusals(&mut self, metrics: &mut Metrics, now: Instant) {
         let Some(enforcer) = &self.enforcer else { return };
         let Some((count, Refusal { identity, address, subtree, permission, .. })) =
             enforcer.present.as_ref().and_then(|it| it.take_recent())

@@ -16,12 +16,12 @@ use crate::admin::{KeeperFlags, KeeperWord, Word};
 
 /// The phase of a connection that waits for the replica's reply to one of Keeper's four-letter words. `Ruok` serves as
 /// the placeholder, because a real `ruok` never waits.
-pub const AWAITS_KEEPER_WORD: Phase = Phase::Asking(Word::Ruok);
+pub(super) const AWAITS_KEEPER_WORD: Phase = Phase::Asking(Word::Ruok);
 
 /// When a connection read Keeper's feature flags. This shows whether the client expects multiRead to behave as in
 /// Keeper or as in ZooKeeper.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum KeeperFlagsRead {
+pub(super) enum KeeperFlagsRead {
     /// A ZooKeeper client. Its multiReads set no watches unless they contain Keeper's operations.
     #[default]
     Never,
@@ -32,7 +32,7 @@ pub enum KeeperFlagsRead {
 }
 
 #[derive(Default)]
-pub struct OfferedFlags {
+pub(super) struct OfferedFlags {
     /// Whether every voter could execute Keeper's additional writes as the leader.
     pub has_keeper_writes: bool,
     /// The flags that `ringkeeper.withholdKeeperFlags` hides.
@@ -41,11 +41,11 @@ pub struct OfferedFlags {
 
 /// The virtual znodes for a set of feature flags.
 #[derive(Clone, Copy)]
-pub struct VirtualZnodes(KeeperFlags);
+pub(super) struct VirtualZnodes(KeeperFlags);
 
 impl VirtualZnodes {
     /// The data and the stat of a virtual znode.
-    pub fn get(self, path: &str) -> Option<(Vec<u8>, Stat)> {
+    pub(super) fn get(self, path: &str) -> Option<(Vec<u8>, Stat)> {
         let data = match path {
             announced::API_VERSION => self.0.api_version().into(),
             announced::FEATURE_FLAGS => self.0.to_bytes().into(),
@@ -60,7 +60,7 @@ impl VirtualZnodes {
     }
 
     /// The paths of the children, if `path` is a virtual znode or their parent.
-    pub fn children(path: &str) -> Option<&'static [&'static str]> {
+    pub(super) fn children(path: &str) -> Option<&'static [&'static str]> {
         match path {
             announced::PARENT => Some(&announced::ALL),
             path => announced::ALL.contains(&path).then_some(&[]),

@@ -18,7 +18,7 @@ use super::handlers::LoginHandler;
 impl LoginHandler<'_> {
     /// Answers an auth packet immediately, ahead of queued requests (parity W-15). Later requests have the new
     /// identities.
-    pub fn on_auth(&mut self, conn: ConnId, xid: Xid, reader: Reader<'_>, now: Now, out: &mut Effects) {
+    pub(super) fn on_auth(&mut self, conn: ConnId, xid: Xid, reader: Reader<'_>, now: Now, out: &mut Effects) {
         let Ok(Request::Auth { scheme, auth: credentials }) = Request::decode(OpCode::Auth, reader) else {
             return self.clients.close_for_fault(conn, "undecodable auth packet", now, out);
         };

@@ -25,7 +25,7 @@ use super::{Effects, Settings, Shard};
 
 /// Whether a connection's reads are served at once (`Local`), or wait for a barrier.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ReadMode {
+pub(super) enum ReadMode {
     #[default]
     Local,
     /// Reads that start within the first `synced_bytes` of the input need no further barrier.
@@ -34,7 +34,7 @@ pub enum ReadMode {
 
 /// Marks a connection whose handshake was answered before the move of its session was committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PendingMove {
+pub(super) struct PendingMove {
     /// Whether a read waits for the commit. If so, the connection is stalled.
     has_waiting_read: bool,
 }
@@ -42,7 +42,7 @@ pub struct PendingMove {
 /// The connections that wait for a barrier. Each is listed with the length of its input when it began to wait. The
 /// barrier covers only those bytes.
 #[derive(Debug, Default)]
-pub struct Barriers {
+pub(super) struct Barriers {
     /// The reads of all connections are linearizable.
     linearizes_all: bool,
     /// The xid of the latest barrier, or 0 before the first. An answer with another xid is stale and is ignored.
@@ -55,13 +55,13 @@ pub struct Barriers {
 
 impl Barriers {
     #[inline]
-    pub fn is_due(&self) -> bool {
+    pub(super) fn is_due(&self) -> bool {
         !self.awaiting_next.is_empty() && self.in_flight.is_empty()
     }
 
     /// Forgets all barriers. Called when the shard closes its clients, because the replica may have dropped the
     /// request.
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.in_flight.clear();
         self.awaiting_next.clear();
     }

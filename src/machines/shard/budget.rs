@@ -24,31 +24,31 @@ use super::{Effects, Shard};
 
 /// An estimate of work, in nanoseconds of a core, on the generous side. The gauge `max_client_turn_us` exports the
 /// costliest turn, so it shows this estimate and not a measured time.
-pub type Cost = u64;
+pub(super) type Cost = u64;
 
 /// The base cost of a request.
-pub const REQUEST_COST: Cost = 500;
+pub(super) const REQUEST_COST: Cost = 500;
 
 /// The cost of reading a znode or listing a name: probably one cache miss.
-pub const ENTRY_COST: Cost = 100;
+pub(super) const ENTRY_COST: Cost = 100;
 
 /// The cost of reading a name and inserting it into a sorted list.
-pub const SORT_COST: Cost = 2 * ENTRY_COST;
+pub(super) const SORT_COST: Cost = 2 * ENTRY_COST;
 
 /// The cost of setting a watch again, or of removing it: a few cache misses.
-pub const WATCH_COST: Cost = 500;
+pub(super) const WATCH_COST: Cost = 500;
 
 /// The cost of copying a watch event for one watcher.
-pub const EVENT_COST: Cost = 100;
+pub(super) const EVENT_COST: Cost = 100;
 
 /// The cost of `count` bytes that a client sends or is sent.
-pub fn cost_of_bytes(count: usize) -> Cost {
+pub(super) fn cost_of_bytes(count: usize) -> Cost {
     count as Cost
 }
 
 /// The cost of the present turn and visit, and the connections whose requests are deferred.
 #[derive(Debug)]
-pub struct TurnBudget {
+pub(super) struct TurnBudget {
     /// The largest budget of a visit.
     visit_max: Cost,
     /// The smallest budget of a visit, even if the turn's budget is used up. Never above `visit_max`.
@@ -70,7 +70,7 @@ pub struct TurnBudget {
 }
 
 impl TurnBudget {
-    pub fn new(visit_max: Cost, turn_max: Cost) -> TurnBudget {
+    pub(super) fn new(visit_max: Cost, turn_max: Cost) -> TurnBudget {
         TurnBudget {
             visit_max,
             visit_min: visit_max / 5,
@@ -86,7 +86,7 @@ impl TurnBudget {
 
     /// Starts a visit. Its budget shrinks as the turn's budget is used up, but is always enough for an ordinary client.
     #[inline]
-    pub fn begin_visit(&mut self) {
+    pub(super) fn begin_visit(&mut self) {
         let rest = self.turn_cost_limit.saturating_sub(self.spent);
         self.visit_cost_limit = self.spent + rest.clamp(self.visit_min, self.visit_max);
     }
@@ -97,39 +97,39 @@ impl TurnBudget {
     }
 
     #[inline]
-    pub fn charge(&mut self, cost: Cost) {
+    pub(super) fn charge(&mut self, cost: Cost) {
         self.spent += cost;
     }
 
     /// The budget for one kind of background work: the rest of the turn's budget, but at least a quarter of the turn's
     /// cost so far. The minimum prevents starvation when cheap requests keep the shard busy.
     #[inline]
-    pub fn background_budget(&self) -> Cost {
+    pub(super) fn background_budget(&self) -> Cost {
         self.turn_max.saturating_sub(self.spent).max(self.spent / 4).max(1)
     }
 
     /// Counts a watch event. `cost` is the cost of copying it to all its watchers. Returns true if the copying should
     /// wait, because it exceeds the turn's budget. An event with few watchers (up to 0.1 % of a budget) never waits,
     /// because storing it would save nothing.
-    pub fn add_event_cost(&mut self, cost: Cost) -> bool {
+    pub(super) fn add_event_cost(&mut self, cost: Cost) -> bool {
         self.new_events_cost += cost;
         self.spent + cost >= self.turn_cost_limit && cost > self.turn_max / 1000
     }
 
     /// The cost of this turn's new watch events. If events from earlier turns are still waiting, this is added to the
     /// budget for sending them. Otherwise events could arise faster than they are sent.
-    pub fn new_events_cost(&self) -> Cost {
+    pub(super) fn new_events_cost(&self) -> Cost {
         self.new_events_cost
     }
 
     #[inline]
-    pub fn is_visit_over(&self) -> bool {
+    pub(super) fn is_visit_over(&self) -> bool {
         self.spent >= self.visit_cost_limit
     }
 
     /// The limit on the total cost of one connection's queued requests. When a client's write commits, all its earlier
     /// reads must be served first, whatever the budget. This limit bounds that work.
-    pub fn queue_cost_max(&self) -> Cost {
+    pub(super) fn queue_cost_max(&self) -> Cost {
         self.visit_max.saturating_mul(2)
     }
 
@@ -139,7 +139,7 @@ impl TurnBudget {
 
     /// Whether a request of this cost has to wait for the next turn, because the budget of this one is used up.
     #[inline]
-    pub fn must_defer(&self, cost: impl FnOnce() -> Cost) -> bool {
+    pub(super) fn must_defer(&self, cost: impl FnOnce() -> Cost) -> bool {
         self.is_turn_over() && cost() > self.visit_min
     }
 
@@ -152,7 +152,7 @@ impl TurnBudget {
     }
 
     /// The estimated cost of the most expensive turn so far.
-    pub fn turn_cost_max(&self) -> Cost {
+    pub(super) fn turn_cost_max(&self) -> Cost {
         self.turn_cost_max
     }
 }

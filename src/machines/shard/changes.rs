@@ -199,7 +199,7 @@ impl ChangeHandler<'_> {
     /// Applies one change to the tree (`absorb`) and to the cache of child names, and fires its watches. The flag of
     /// `on_changed` is true for a new child.
     #[inline(always)]
-    pub fn apply_change(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
+    pub(super) fn apply_change(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
         match change {
             Change::Insert { node, parent_pzxid, .. } => {
                 self.committed.tree.absorb(change);

@@ -20,7 +20,7 @@ pub(super) struct Committed {
 }
 
 impl Committed {
-    pub fn new(tree: Tree, applied: Zxid, listing_bytes_max: usize) -> Committed {
+    pub(super) fn new(tree: Tree, applied: Zxid, listing_bytes_max: usize) -> Committed {
         let listings = Listings::new(tree.rules().secret, listing_bytes_max);
         Committed { tree, applied, listings, retired_trees: Vec::new(), flags: OfferedFlags::default() }
     }

@@ -24,7 +24,7 @@ use crate::admin::Word;
 
 /// The phase of a connection. `grid.rs` shows what can happen in each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Phase {
+pub(super) enum Phase {
     /// Neither a handshake nor a four-letter word has come yet.
     Accepted,
     /// The replica has the handshake. Until it answers, nothing more is read (parity H-10).
@@ -40,31 +40,31 @@ pub enum Phase {
 
 /// The shard's data about a connection's TLS. It takes one byte, because [`Conn`] has no padding left.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Tls(u8);
+pub(super) struct Tls(u8);
 
 impl Tls {
     const SECURE_PORT: u8 = 1;
     const HANDSHAKE: u8 = 2;
-    pub const ARRIVED_AT_SECURE_PORT: Tls = Tls(Tls::SECURE_PORT | Tls::HANDSHAKE);
+    pub(super) const ARRIVED_AT_SECURE_PORT: Tls = Tls(Tls::SECURE_PORT | Tls::HANDSHAKE);
 
     /// The connection came to `secureClientPort`, whose clients are listed separately (parity FL-31).
-    pub fn on_secure_port(self) -> bool {
+    pub(super) fn on_secure_port(self) -> bool {
         self.0 & Tls::SECURE_PORT != 0
     }
 
     /// The TLS handshake is under way.
-    pub fn in_handshake(self) -> bool {
+    pub(super) fn in_handshake(self) -> bool {
         self.0 & Tls::HANDSHAKE != 0
     }
 
-    pub fn set_in_handshake(&mut self, in_handshake: bool) {
+    pub(super) fn set_in_handshake(&mut self, in_handshake: bool) {
         self.0 = self.0 & Tls::SECURE_PORT | if in_handshake { Tls::HANDSHAKE } else { 0 };
     }
 }
 
 /// Which replies are in a connection's output.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Replies {
+pub(super) enum Replies {
     None,
     /// Only replies that the shard has made by itself.
     Local,
@@ -73,7 +73,7 @@ pub enum Replies {
 }
 
 #[derive(Debug)]
-pub struct Conn {
+pub(super) struct Conn {
     /// The slot and generation in [`Slots`]. Never changes.
     pub id: ConnId,
     /// Goes from `Accepted` to `Asking`, or to `Connecting` and then `Live`. Any phase can end in `Closing`.
@@ -144,10 +144,10 @@ pub struct Conn {
 
 /// State for protocol extensions and rare situations. Boxed, because most connections need none of it.
 #[derive(Debug, Default)]
-pub struct Extras(Option<Box<ExtraState>>);
+pub(super) struct Extras(Option<Box<ExtraState>>);
 
 #[derive(Debug, Default)]
-pub struct ExtraState {
+pub(super) struct ExtraState {
     /// Whether reads are linearizable. Never goes back to `Local`.
     pub reads: ReadMode,
     /// Whether the client has read ClickHouse Keeper's feature flags. Never decreases.
@@ -164,17 +164,17 @@ pub struct ExtraState {
 }
 
 impl Extras {
-    pub fn get_or_create(&mut self) -> &mut ExtraState {
+    pub(super) fn get_or_create(&mut self) -> &mut ExtraState {
         self.0.get_or_insert_default()
     }
 
     #[inline]
-    pub fn is_allocated(&self) -> bool {
+    pub(super) fn is_allocated(&self) -> bool {
         self.0.is_some()
     }
 
     /// Frees the box if no field is in use, so that the connection takes the fast paths again.
-    pub fn trim(&mut self) {
+    pub(super) fn trim(&mut self) {
         self.0.take_if(|state| {
             let ExtraState { reads, flags_read, wide_xids, oversized, pending_move, read_ahead, late_login } = &**state;
             matches!(
@@ -184,12 +184,12 @@ impl Extras {
         });
     }
 
-    pub fn late_login(&self) -> LateLogin {
+    pub(super) fn late_login(&self) -> LateLogin {
         self.0.as_ref().map_or(LateLogin::NotExpected, |state| state.late_login)
     }
 
     #[inline]
-    pub fn read_ahead_bytes(&self) -> usize {
+    pub(super) fn read_ahead_bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |state| state.read_ahead.memory())
     }
 
@@ -201,13 +201,13 @@ impl Extras {
     }
 
     /// If the client keeps sending while its output is full: the time since which it has not read any output.
-    pub fn stuck_since(&self) -> Option<Instant> {
+    pub(super) fn stuck_since(&self) -> Option<Instant> {
         self.0.as_ref()?.read_ahead.stuck_since
     }
 
     /// Called after output was sent. `unsent_bytes` bytes remain in the output buffer.
     #[inline]
-    pub fn on_sent(&mut self, unsent_bytes: usize) {
+    pub(super) fn on_sent(&mut self, unsent_bytes: usize) {
         if let Some(state) = &mut self.0 {
             std::hint::cold_path();
             state.read_ahead.stuck_since = None;
@@ -216,38 +216,38 @@ impl Extras {
     }
 
     /// Drops the oversized request and the read-ahead buffer.
-    pub fn drop_input(&mut self) {
+    pub(super) fn drop_input(&mut self) {
         if let Some(state) = &mut self.0 {
             (state.oversized, state.read_ahead) = Default::default();
         }
     }
 
-    pub fn reads(&self) -> ReadMode {
+    pub(super) fn reads(&self) -> ReadMode {
         self.0.as_ref().map_or(ReadMode::Local, |state| state.reads)
     }
 
-    pub fn flags_read(&self) -> KeeperFlagsRead {
+    pub(super) fn flags_read(&self) -> KeeperFlagsRead {
         self.0.as_ref().map_or(KeeperFlagsRead::Never, |state| state.flags_read)
     }
 
     #[inline]
-    pub fn oversized(&self) -> Option<&Oversized> {
+    pub(super) fn oversized(&self) -> Option<&Oversized> {
         self.0.as_ref()?.oversized.as_ref()
     }
 
-    pub fn take_oversized(&mut self) -> Option<Oversized> {
+    pub(super) fn take_oversized(&mut self) -> Option<Oversized> {
         self.0.as_mut()?.oversized.take()
     }
 
     #[inline]
-    pub fn wide_xids(&mut self) -> Option<&mut WideXids> {
+    pub(super) fn wide_xids(&mut self) -> Option<&mut WideXids> {
         self.0.as_mut()?.wide_xids.as_mut()
     }
 }
 
 /// The numbers that `cons` shows and `crst` clears.
 #[derive(Clone, Copy, Debug)]
-pub struct ConnStats {
+pub(super) struct ConnStats {
     pub established: WallMs,
     pub received: u64,
     pub sent: u64,
@@ -316,12 +316,12 @@ impl Conn {
     }
 
     /// Resets all statistics except the connection time, for `crst` (ZK: ServerCnxn.resetStats).
-    pub fn reset_stats(&mut self) {
+    pub(super) fn reset_stats(&mut self) {
         (self.stats, self.last_latency_ms) = (ConnStats::new(self.stats.established), 0);
     }
 
     /// Answers the handshake.
-    pub fn write_connect_response(&mut self, response: &ConnectResponse) {
+    pub(super) fn write_connect_response(&mut self, response: &ConnectResponse) {
         response.encode(&mut self.output);
         if let Some(wide_xids) = self.extras.wide_xids() {
             wide_xids.on_welcome(&mut self.output);
@@ -331,7 +331,7 @@ impl Conn {
     /// The output, after restoring 64-bit xids if the client uses them.
     #[cold]
     #[inline(never)]
-    pub fn widened_output(&mut self) -> &mut Vec<u8> {
+    pub(super) fn widened_output(&mut self) -> &mut Vec<u8> {
         if let Some(wide_xids) = self.extras.wide_xids() {
             wide_xids.widen(&mut self.output);
         }
@@ -339,7 +339,7 @@ impl Conn {
     }
 
     /// Adds an identity unless it is there already (parity A-48).
-    pub fn add_id(&mut self, id: Id) {
+    pub(super) fn add_id(&mut self, id: Id) {
         if !self.ids.contains(&id) {
             self.identity_and_tls_bytes = self.identity_and_tls_bytes.saturating_add(id_bytes(&id) as u32);
             self.ids = self.ids.iter().cloned().chain([id]).collect();
@@ -347,21 +347,21 @@ impl Conn {
     }
 
     /// Changes the counted memory of its TLS by `change` bytes.
-    pub fn add_tls_bytes(&mut self, change: isize) {
+    pub(super) fn add_tls_bytes(&mut self, change: isize) {
         self.identity_and_tls_bytes = self.identity_and_tls_bytes.saturating_add_signed(change as i32);
     }
 
     /// The memory of its buffers, identities and TLS, in bytes. Its watches and its waiting requests are counted
     /// elsewhere.
     #[inline(always)]
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         let long_request = self.long_request.as_ref().map_or(0, |long_request| long_request.memory());
         let input = self.input.capacity() + self.extras.memory();
         input + self.output.capacity() + self.identity_and_tls_bytes as usize + long_request
     }
 
     /// This connection's share of a reply body that several connections are sending; see `shared_bodies.rs`.
-    pub fn shared_memory(&self) -> usize {
+    pub(super) fn shared_memory(&self) -> usize {
         match self.long_request.as_deref() {
             Some(LongRequest::Reply(reply)) => reply.rest.shared.as_ref().map_or(0, |body| body.share()),
             _ => 0,
@@ -370,7 +370,7 @@ impl Conn {
 
     /// Whether its memory has changed since it was last counted.
     #[inline(always)]
-    pub fn needs_recount(&self) -> bool {
+    pub(super) fn needs_recount(&self) -> bool {
         self.memory() as u32 != self.counted_bytes
     }
 
@@ -384,41 +384,41 @@ impl Conn {
     /// Whether the shard can do nothing for this connection now: its queue is empty, or the replica has the first
     /// request.
     #[inline]
-    pub fn has_nothing_to_serve(&self) -> bool {
+    pub(super) fn has_nothing_to_serve(&self) -> bool {
         self.long_request.is_none() && matches!(self.queue.front(), None | Some(Pending::Submitted(_)))
     }
 
     /// Whether the connection has a session and no request in progress, so that no reply is due.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.phase == Phase::Live && self.queue.is_empty() && self.long_request.is_none() && !self.is_stalled
     }
 
     /// Whether a zero-copy reply waits for the driver to send it.
     #[inline(always)]
-    pub fn has_zero_copy_reply(&self) -> bool {
+    pub(super) fn has_zero_copy_reply(&self) -> bool {
         self.long_request.as_ref().is_some_and(|long_request| self.allows_zero_copy && long_request.is_reply())
     }
 
     /// Whether there are bytes to send, in the output buffer or in a zero-copy reply.
     #[inline(always)]
-    pub fn has_unsent(&self) -> bool {
+    pub(super) fn has_unsent(&self) -> bool {
         !self.output.is_empty() || self.has_zero_copy_reply()
     }
 
     /// Whether the client must read before more of its requests are served.
     #[inline(always)]
-    pub fn is_output_full(&self) -> bool {
+    pub(super) fn is_output_full(&self) -> bool {
         self.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES || self.has_zero_copy_reply()
     }
 
     /// The buffer for a frame that must follow the unfinished reply, if there is such a reply. Otherwise `output`.
     #[inline(always)]
-    pub fn output_behind_reply(&mut self) -> &mut Vec<u8> {
+    pub(super) fn output_behind_reply(&mut self) -> &mut Vec<u8> {
         self.long_request.as_mut().and_then(|long_request| long_request.events()).unwrap_or(&mut self.output)
     }
 
     /// Frees the empty buffers that are kept for the next request. The caller must then recount the memory.
-    pub fn trim(&mut self) {
+    pub(super) fn trim(&mut self) {
         self.queue.trim();
         if self.output.is_empty() {
             self.output = Vec::new();
@@ -441,7 +441,7 @@ pub fn java_address(ip: IpAddr) -> String {
 
 /// The connections of one shard. A slot is used again, under a new generation.
 #[derive(Debug, Default)]
-pub struct Slots {
+pub(super) struct Slots {
     slots: Vec<Slot>,
     /// The indexes of all empty slots, each listed once.
     free: Vec<u32>,
@@ -459,7 +459,7 @@ struct Slot {
 }
 
 impl Slots {
-    pub fn open(&mut self, peer: SocketAddr, now: Now) -> ConnId {
+    pub(super) fn open(&mut self, peer: SocketAddr, now: Now) -> ConnId {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot { generation: 0, conn: None });
             (self.slots.len() - 1) as u32
@@ -475,29 +475,29 @@ impl Slots {
 
     /// The connection; `None` if it is gone, even if another one has its slot now.
     #[inline]
-    pub fn get(&self, id: ConnId) -> Option<&Conn> {
+    pub(super) fn get(&self, id: ConnId) -> Option<&Conn> {
         let slot = self.slots.get(id.slot as usize)?;
         if slot.generation == id.generation { slot.conn.as_deref() } else { None }
     }
 
     #[inline]
-    pub fn get_mut(&mut self, id: ConnId) -> Option<&mut Conn> {
+    pub(super) fn get_mut(&mut self, id: ConnId) -> Option<&mut Conn> {
         let slot = self.slots.get_mut(id.slot as usize)?;
         if slot.generation == id.generation { slot.conn.as_deref_mut() } else { None }
     }
 
     /// The connection in a slot, without a check of the generation. The slot number must come from a table that drops
     /// closed connections.
-    pub fn by_slot_mut(&mut self, slot: u32) -> Option<&mut Conn> {
+    pub(super) fn by_slot_mut(&mut self, slot: u32) -> Option<&mut Conn> {
         self.slots.get_mut(slot as usize)?.conn.as_deref_mut()
     }
 
     /// As [`Slots::by_slot_mut`], but immutable.
-    pub fn by_slot(&self, slot: u32) -> Option<&Conn> {
+    pub(super) fn by_slot(&self, slot: u32) -> Option<&Conn> {
         self.slots.get(slot as usize)?.conn.as_deref()
     }
 
-    pub fn free(&mut self, id: ConnId) {
+    pub(super) fn free(&mut self, id: ConnId) {
         let slot = &mut self.slots[id.slot as usize];
         if slot.generation == id.generation
             && let Some(c) = slot.conn.take()
@@ -510,19 +510,19 @@ impl Slots {
     }
 
     /// Counts a connection's memory again.
-    pub fn recount_memory(&mut self, id: ConnId) {
+    pub(super) fn recount_memory(&mut self, id: ConnId) {
         let Some(c) = self.get_mut(id) else { return };
         let (old_bytes, new_bytes) = c.recount_memory();
         self.memory = self.memory - old_bytes + new_bytes;
     }
 
     /// The memory of all connections, in bytes.
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.memory
     }
 
     /// Trims every connection.
-    pub fn trim(&mut self) {
+    pub(super) fn trim(&mut self) {
         for c in self.slots.iter_mut().filter_map(|slot| slot.conn.as_deref_mut()) {
             c.trim();
             let (old_bytes, new_bytes) = c.recount_memory();
@@ -531,20 +531,20 @@ impl Slots {
     }
 
     /// How many connections there are, including those that are closing.
-    pub fn conn_count(&self) -> usize {
+    pub(super) fn conn_count(&self) -> usize {
         self.conn_count
     }
 
     /// The number of slots, used and free.
-    pub fn slot_count(&self) -> usize {
+    pub(super) fn slot_count(&self) -> usize {
         self.slots.len()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Conn> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Conn> {
         self.slots.iter().filter_map(|slot| slot.conn.as_deref())
     }
 
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Conn> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Conn> {
         self.slots.iter_mut().filter_map(|slot| slot.conn.as_deref_mut())
     }
 }

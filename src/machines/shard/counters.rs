@@ -54,13 +54,13 @@ pub(super) struct ReplyStats {
 impl ReplyStats {
     /// An empty series for requests like `last`.
     #[inline]
-    pub fn empty(last: RequestMeta) -> ReplyStats {
+    pub(super) fn empty(last: RequestMeta) -> ReplyStats {
         ReplyStats { last, count: 0, have_failed: false, bytes: 0, bytes_min: usize::MAX, bytes_max: 0, last_bytes: 0 }
     }
 
     /// `bytes` is the size of the reply's frame.
     #[inline]
-    pub fn single(meta: &RequestMeta, bytes: usize, error: Option<ErrorCode>) -> ReplyStats {
+    pub(super) fn single(meta: &RequestMeta, bytes: usize, error: Option<ErrorCode>) -> ReplyStats {
         let mut reply_stats = ReplyStats { have_failed: error.is_some(), ..ReplyStats::empty(*meta) };
         reply_stats.add(meta.xid, bytes.saturating_sub(LENGTH_BYTES));
         reply_stats
@@ -72,7 +72,7 @@ impl ReplyStats {
     }
 
     #[inline]
-    pub fn add(&mut self, xid: Xid, bytes: usize) {
+    pub(super) fn add(&mut self, xid: Xid, bytes: usize) {
         (self.last.xid, self.last_bytes) = (xid, bytes);
         (self.bytes_min, self.bytes_max) = (self.bytes_min.min(bytes), self.bytes_max.max(bytes));
         self.count += 1;
@@ -83,7 +83,7 @@ impl ReplyStats {
 impl Counters {
     /// Adds one answer of the replica to the present series, or begins another series.
     #[inline(always)]
-    pub fn buffer_write_stats(&mut self, reply_stats: ReplyStats, now: Now) {
+    pub(super) fn buffer_write_stats(&mut self, reply_stats: ReplyStats, now: Now) {
         match &mut self.buffered_write_stats {
             Some(series) if series.can_merge_with(&reply_stats) => series.add(reply_stats.last.xid, reply_stats.bytes),
             _ => {
@@ -95,7 +95,7 @@ impl Counters {
 
     /// Ends the current series of the replica's answers, and adds it to the metrics.
     #[inline(never)]
-    pub fn flush_write_stats(&mut self, now: Now) {
+    pub(super) fn flush_write_stats(&mut self, now: Now) {
         let Some(series) = self.buffered_write_stats.take() else { return };
         let waited_ms = now.mono.millis_since(series.last.arrived);
         self.metrics.sample_many(Advanced::LocalWriteCommittedTimeMs, waited_ms, series.count);
@@ -104,7 +104,7 @@ impl Counters {
     }
 
     #[inline(always)]
-    pub fn count_for_shard(&mut self, reply_stats: &ReplyStats, now: Now) {
+    pub(super) fn count_for_shard(&mut self, reply_stats: &ReplyStats, now: Now) {
         let ReplyStats { last: RequestMeta { op, arrived, .. }, count, .. } = *reply_stats;
         let latency_ms = now.mono.millis_since(arrived);
         self.stats.sent += count;

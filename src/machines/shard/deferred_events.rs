@@ -45,32 +45,32 @@ struct EventRanges {
 
 impl DeferredEvents {
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     #[inline]
-    pub fn has(&self, watcher: Watcher) -> bool {
+    pub(super) fn has(&self, watcher: Watcher) -> bool {
         self.by_watcher.get(watcher as usize).is_some_and(|ranges| ranges.count > 0)
     }
 
     /// Whether the events must be copied now. Deferred events do not count towards the client memory limit
     /// `memory_bytes`, so they have their own bounds. Their future copies may take up to half of that limit, and this
     /// structure up to a sixteenth.
-    pub fn is_full(&self, memory_bytes: usize) -> bool {
+    pub(super) fn is_full(&self, memory_bytes: usize) -> bool {
         let overhead_bytes = self.buffer.len() + (self.range_count + self.queue.len()) * size_of::<Range<usize>>();
         self.output_bytes > memory_bytes / 2 || overhead_bytes > memory_bytes / 16
     }
 
     /// Appends an event to the buffer, and returns its range for [`DeferredEvents::add`].
-    pub fn store(&mut self, event: &[u8]) -> Range<usize> {
+    pub(super) fn store(&mut self, event: &[u8]) -> Range<usize> {
         let start = self.dropped_bytes + self.buffer.len();
         self.buffer.extend_from_slice(event);
         start..start + event.len()
     }
 
     #[inline]
-    pub fn add(&mut self, watcher: Watcher, event: Range<usize>) {
+    pub(super) fn add(&mut self, watcher: Watcher, event: Range<usize>) {
         if self.by_watcher.len() <= watcher as usize {
             self.by_watcher.resize_with(watcher as usize + 1, EventRanges::default);
         }
@@ -89,7 +89,7 @@ impl DeferredEvents {
     }
 
     /// Gives the watcher's events to `sink`, and returns their number.
-    pub fn take(&mut self, watcher: Watcher, mut sink: impl FnMut(&[u8])) -> u64 {
+    pub(super) fn take(&mut self, watcher: Watcher, mut sink: impl FnMut(&[u8])) -> u64 {
         if !self.has(watcher) {
             return 0;
         }
@@ -103,7 +103,7 @@ impl DeferredEvents {
     }
 
     /// The watcher that has waited longest. Frees the events before its first one.
-    pub fn oldest(&mut self) -> Option<Watcher> {
+    pub(super) fn oldest(&mut self) -> Option<Watcher> {
         while let Some(&(watcher, start)) = self.queue.front() {
             let ranges = &self.by_watcher[watcher as usize];
             if ranges.count > 0 && ranges.earlier.first().unwrap_or(&ranges.last).start == start {

@@ -31,19 +31,19 @@ impl ReadHandler<'_> {
     /// Copies the handler for a rare call from an inlined method. Passing `self` would force the handler onto the stack
     /// in the common case too.
     #[inline(always)]
-    pub fn reborrow(&mut self) -> ReadHandler<'_> {
+    pub(super) fn reborrow(&mut self) -> ReadHandler<'_> {
         let ReadHandler { settings, committed, clients, counters } = self;
         ReadHandler { settings, committed, clients, counters }
     }
 
     #[inline(always)]
-    pub fn replies(&mut self) -> ReplyHandler<'_> {
+    pub(super) fn replies(&mut self) -> ReplyHandler<'_> {
         let ReadHandler { committed, clients, counters, .. } = self;
         ReplyHandler { committed, clients, counters }
     }
 
     #[inline(always)]
-    pub fn words(&mut self) -> WordHandler<'_> {
+    pub(super) fn words(&mut self) -> WordHandler<'_> {
         let ReadHandler { settings, committed, clients, counters, .. } = self;
         WordHandler { settings, committed, clients, counters }
     }
@@ -67,7 +67,7 @@ pub(super) struct LoginHandler<'a> {
 
 impl LoginHandler<'_> {
     #[inline(always)]
-    pub fn replies(&mut self) -> ReplyHandler<'_> {
+    pub(super) fn replies(&mut self) -> ReplyHandler<'_> {
         let LoginHandler { committed, clients, counters, .. } = self;
         ReplyHandler { committed, clients, counters }
     }
@@ -85,7 +85,7 @@ pub(super) struct HandshakeHandler<'a> {
 
 impl HandshakeHandler<'_> {
     #[inline(always)]
-    pub fn words(&mut self) -> WordHandler<'_> {
+    pub(super) fn words(&mut self) -> WordHandler<'_> {
         let HandshakeHandler { settings, committed, clients, counters, .. } = self;
         WordHandler { settings, committed, clients, counters }
     }
@@ -104,13 +104,13 @@ pub(super) struct ChangeHandler<'a> {
 impl ChangeHandler<'_> {
     /// As [`ReadHandler::reborrow`].
     #[inline(always)]
-    pub fn reborrow(&mut self) -> ChangeHandler<'_> {
+    pub(super) fn reborrow(&mut self) -> ChangeHandler<'_> {
         let ChangeHandler { settings, committed, clients, counters, events, liveness } = self;
         ChangeHandler { settings, committed, clients, counters, events, liveness }
     }
 
     #[inline(always)]
-    pub fn reads(&mut self) -> ReadHandler<'_> {
+    pub(super) fn reads(&mut self) -> ReadHandler<'_> {
         let ChangeHandler { settings, committed, clients, counters, .. } = self;
         ReadHandler { settings, committed, clients, counters }
     }

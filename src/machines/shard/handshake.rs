@@ -29,7 +29,7 @@ pub(super) struct HandshakeGate {
 }
 
 impl HandshakeGate {
-    pub fn new(settings: &Settings, now: Instant) -> HandshakeGate {
+    pub(super) fn new(settings: &Settings, now: Instant) -> HandshakeGate {
         HandshakeGate {
             service: if settings.serves_from_start { Service::Everybody } else { Service::Nobody },
             bucket: Bucket::new(settings.connection_throttle, settings.shard_count, now),
@@ -40,7 +40,7 @@ impl HandshakeGate {
 impl HandshakeHandler<'_> {
     /// Handles a connection's first bytes, which are a four-letter word or a handshake. Returns the number of bytes
     /// consumed. Requests that follow the handshake wait for its answer.
-    pub fn on_first_bytes(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
+    pub(super) fn on_first_bytes(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
         if let Some(used) = self.words().try_four_letter_word(conn, bytes, now, out) {
             return used;
         }
@@ -145,7 +145,7 @@ impl HandshakeHandler<'_> {
     }
 
     /// Sends a response of zeros, which means that the session has expired, and closes the connection (parity H-14).
-    pub fn refuse_handshake(&mut self, conn: ConnId, omits_read_only: bool, out: &mut Effects) {
+    pub(super) fn refuse_handshake(&mut self, conn: ConnId, omits_read_only: bool, out: &mut Effects) {
         let read_only = self.read_only_field(omits_read_only);
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         c.write_connect_response(&ConnectResponse {
@@ -161,7 +161,7 @@ impl HandshakeHandler<'_> {
     }
 
     /// Answers the handshake after the replica has granted the session.
-    pub fn on_granted(
+    pub(super) fn on_granted(
         &mut self,
         conn: ConnId,
         (session, timeout_ms): (SessionId, i32),

@@ -21,7 +21,7 @@ use super::queue::WriteForm;
 
 /// The bodies of each connection's unanswered multis that are not of [`WriteForm::Plain`], oldest first. No queue is
 /// empty. Their bytes count as outstanding.
-pub type KeeperRequests = BTreeMap<ConnId, VecDeque<Bytes>>;
+pub(super) type KeeperRequests = BTreeMap<ConnId, VecDeque<Bytes>>;
 
 impl Shard {
     /// The form of the reply to a multi. `None` if the shard rejects the multi itself, so that it gets no zxid, as in
@@ -62,14 +62,19 @@ impl Shard {
 /// Encodes a validated request as a multi for the replica, and keeps a copy for building the reply.
 #[cold]
 #[inline(never)]
-pub fn encode_and_remember(requests: &mut KeeperRequests, conn: ConnId, form: WriteForm, payload: &[u8]) -> Bytes {
+pub(super) fn encode_and_remember(
+    requests: &mut KeeperRequests,
+    conn: ConnId,
+    form: WriteForm,
+    payload: &[u8],
+) -> Bytes {
     let multi = Bytes::from(encode_as_multi(form, payload));
     requests.entry(conn).or_default().push_back(multi.clone());
     multi
 }
 
 /// Encodes a validated request as the body of a multi.
-pub fn encode_as_multi(form: WriteForm, payload: &[u8]) -> Vec<u8> {
+pub(super) fn encode_as_multi(form: WriteForm, payload: &[u8]) -> Vec<u8> {
     let (mut reader, mut multi) = (Reader::new(payload), Vec::new());
     let code = RequestHeader::decode(&mut reader).expect("it was admitted").op;
     let record = reader.rest();
@@ -87,7 +92,7 @@ pub fn encode_as_multi(form: WriteForm, payload: &[u8]) -> Vec<u8> {
 /// Writes the reply to the connection's oldest request in `requests`, and returns its error.
 #[cold]
 #[inline(never)]
-pub fn write_keeper_reply(
+pub(super) fn write_keeper_reply(
     requests: &mut KeeperRequests,
     c: &mut Conn,
     (xid, applied, form): (Xid, Zxid, WriteForm),
@@ -102,7 +107,7 @@ pub fn write_keeper_reply(
     error
 }
 
-pub fn take_oldest_request(requests: &mut KeeperRequests, conn: ConnId) -> Bytes {
+pub(super) fn take_oldest_request(requests: &mut KeeperRequests, conn: ConnId) -> Bytes {
     let waiting = requests.get_mut(&conn).expect("kept when it was submitted");
     let request = waiting.pop_front().expect("an empty queue is removed");
     if waiting.is_empty() {

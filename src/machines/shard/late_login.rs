@@ -31,7 +31,7 @@ const LOGINS_MAX: usize = 8;
 
 /// The state of a resumed session that has not logged in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum LateLogin {
+pub(super) enum LateLogin {
     #[default]
     NotExpected,
     Possible,

@@ -18,7 +18,7 @@ use ringkeeper_wire::codec::reply::{self, EventKind};
 const ENTRY_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
-pub struct EventsDuringRead {
+pub(super) struct EventsDuringRead {
     /// The encoded events of watches that were already set when their znode changed.
     pub fired: Vec<u8>,
     /// The length of `fired` after the latest trigger. Never above `fired.len()`.
@@ -46,7 +46,7 @@ struct Trigger {
 impl EventsDuringRead {
     /// Records a change, after its watches have fired. `may_read` is the client's permission for the znode and for its
     /// parent.
-    pub fn on_changed(&mut self, kind: EventKind, path: &str, zxid: Zxid, may_read: [bool; 2]) {
+    pub(super) fn on_changed(&mut self, kind: EventKind, path: &str, zxid: Zxid, may_read: [bool; 2]) {
         self.record_trigger(kind, path, zxid, may_read[0]);
         if let Some(parent) = path::parent(path).filter(|_| kind != EventKind::NodeDataChanged) {
             self.record_trigger(EventKind::NodeChildrenChanged, parent, zxid, may_read[1]);
@@ -77,7 +77,7 @@ impl EventsDuringRead {
     }
 
     /// Fires a watch of the read if it has been triggered already. Otherwise returns false, and the watch must be set.
-    pub fn fire_if_missed(&mut self, path: &str, mode: Mode) -> bool {
+    pub(super) fn fire_if_missed(&mut self, path: &str, mode: Mode) -> bool {
         let trigger = self.triggers.get(path).and_then(|first| first[usize::from(mode == Mode::Child)]);
         if let Some(Trigger { number, kind, zxid, offset: Some(offset) }) = trigger {
             self.missed.insert(number, (offset, encode_event(kind, path, zxid)));
@@ -85,12 +85,12 @@ impl EventsDuringRead {
         trigger.is_some()
     }
 
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.fired.capacity() + self.bytes
     }
 
     /// All events, in the order of their changes.
-    pub fn into_bytes(self) -> Vec<u8> {
+    pub(super) fn into_bytes(self) -> Vec<u8> {
         let (mut merged, mut from) = (Vec::new(), 0);
         for (offset, event) in self.missed.into_values() {
             merged.extend_from_slice(&self.fired[std::mem::replace(&mut from, offset)..offset]);

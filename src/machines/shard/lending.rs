@@ -15,7 +15,7 @@ use super::slices::LongRequest;
 use super::{Effects, Shard, schedule_send};
 
 /// The shortest reply that is lent. Lending takes an extra system call, which costs more than copying a shorter reply.
-pub const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
+pub(super) const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
 
 /// The most buffers that Linux accepts in one call (IOV_MAX).
 const IOV_MAX: usize = 1024;

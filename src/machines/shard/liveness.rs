@@ -29,7 +29,7 @@ const STALE_MS: u64 = 400;
 const RECONNECT_MS: i32 = 3_000;
 
 #[derive(Default)]
-pub struct Liveness {
+pub(super) struct Liveness {
     /// The latest lease. Its times never decrease while the shard keeps its clients. `None`: connections are served
     /// without a lease, as on a standalone server.
     pub lease: Option<Lease>,
@@ -45,13 +45,13 @@ pub struct Liveness {
 
 /// The sessions that were touched since the last report to the replica, and when.
 #[derive(Debug, Default)]
-pub struct Touches {
+pub(super) struct Touches {
     sessions: Vec<(SessionId, Instant)>,
 }
 
 /// A connection's last touch.
 #[derive(Clone, Copy, Debug)]
-pub struct LastTouch {
+pub(super) struct LastTouch {
     /// The index of the connection's entry in [`Touches`]. Valid only if that entry has the connection's session,
     /// because each report empties the list.
     index: u32,
@@ -61,7 +61,7 @@ pub struct LastTouch {
 
 impl LastTouch {
     #[inline]
-    pub fn new(now: Instant) -> LastTouch {
+    pub(super) fn new(now: Instant) -> LastTouch {
         LastTouch { index: u32::MAX, at: (now.0 >> 10) as u32 }
     }
 }
@@ -69,7 +69,7 @@ impl LastTouch {
 impl Touches {
     /// Records a sign of life of this connection's client (parity SE-11).
     #[inline]
-    pub fn touch(&mut self, c: &mut Conn, lease: &Option<Lease>, now: Instant) {
+    pub(super) fn touch(&mut self, c: &mut Conn, lease: &Option<Lease>, now: Instant) {
         let previous = std::mem::replace(&mut c.last_touch.at, LastTouch::new(now).at);
         if let Some((_, at)) = self.sessions.get_mut(c.last_touch.index as usize).filter(|it| it.0 == c.session) {
             *at = now;
@@ -94,7 +94,7 @@ impl Touches {
 
 /// The lease state of one connection.
 #[derive(Debug)]
-pub struct ConnLease {
+pub(super) struct ConnLease {
     /// The cached end of the lease. Before this time, the connection may be served without another check.
     pub valid_until: Instant,
     /// Three touches, oldest first: a touch that the leader has confirmed, a touch that awaits confirmation, and the
@@ -105,7 +105,7 @@ pub struct ConnLease {
 impl ConnLease {
     /// The handshake is the first touch. It counts as confirmed, because the server that grants the session has seen
     /// it.
-    pub fn new(now: Instant) -> Box<ConnLease> {
+    pub(super) fn new(now: Instant) -> Box<ConnLease> {
         Box::new(ConnLease { valid_until: now, touches: [now; 3] })
     }
 
@@ -164,14 +164,14 @@ fn withhold(c: &mut Conn, withheld: &mut Vec<ConnId>) -> bool {
 }
 
 #[inline]
-pub fn is_ping_overdue(c: &Conn, now: Instant) -> bool {
+pub(super) fn is_ping_overdue(c: &Conn, now: Instant) -> bool {
     let silent = LastTouch::new(now).at.wrapping_sub(c.last_touch.at).cast_signed();
     Lease::is_quiet(i64::from(silent) << 10, c.timeout_ms)
 }
 
 /// Whether the connection needs [`Liveness::withhold_or_close_if_expired`] before it is served.
 #[inline]
-pub fn needs_lease_check(c: &Conn, now: Instant) -> bool {
+pub(super) fn needs_lease_check(c: &Conn, now: Instant) -> bool {
     c.lease.as_ref().is_some_and(|conn_lease| now >= conn_lease.valid_until)
 }
 

@@ -15,7 +15,7 @@ use super::shared_bodies::SharedBody;
 use super::slow::AnsweredRead;
 
 /// The approximate size of an owned piece, and the most bytes that are moved to the output at once.
-pub const PIECE_BYTES: usize = 256 << 10;
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 
 /// A value of at least this length is referenced instead of copied.
 const SHARED_BYTES_MIN: usize = 1024;
@@ -38,7 +38,7 @@ impl Piece {
 }
 
 #[derive(Debug, Default)]
-pub struct Pieces {
+pub(super) struct Pieces {
     /// The finished pieces, in sending order.
     finished: VecDeque<Piece>,
     /// The total length of the pieces in `finished`.
@@ -62,12 +62,12 @@ impl From<Vec<u8>> for Pieces {
 impl Pieces {
     /// The total length of the pieces, including all of a partly consumed piece. This also serves as their memory
     /// usage. A referenced value counts in full, because the reply keeps it alive even if the znode is deleted.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.finished_bytes + self.current.len()
     }
 
     #[inline]
-    pub fn writer(&mut self) -> Writer<'_> {
+    pub(super) fn writer(&mut self) -> Writer<'_> {
         if self.current.len() >= PIECE_BYTES {
             self.finish_piece();
         }
@@ -75,7 +75,7 @@ impl Pieces {
     }
 
     /// Writes the znode's value as a buffer. Returns how many bytes were copied.
-    pub fn value(&mut self, znode: &Znode) -> usize {
+    pub(super) fn value(&mut self, znode: &Znode) -> usize {
         // Copy a short value. Also copy a value that is shorter than its path: a reference would keep the path in
         // memory too, and only the value is counted.
         if znode.data_len() < SHARED_BYTES_MIN.max(znode.path_bytes().len()) {
@@ -89,7 +89,7 @@ impl Pieces {
     }
 
     /// Writes the names as a vector of strings. Returns how many bytes of names or references were copied.
-    pub fn names(&mut self, names: &SortedNames) -> usize {
+    pub(super) fn names(&mut self, names: &SortedNames) -> usize {
         self.writer().i32(names.count() as i32);
         if names.wire_bytes() < SHARED_BYTES_MIN {
             names.pieces().iter().for_each(|piece| self.current.extend_from_slice(piece.bytes()));
@@ -102,7 +102,7 @@ impl Pieces {
     }
 
     /// Appends the length and header for a reply with this body. Returns the length of the whole frame.
-    pub fn write_head(&self, output: &mut Vec<u8>, xid: Xid, zxid: Zxid, error: Option<ErrorCode>) -> usize {
+    pub(super) fn write_head(&self, output: &mut Vec<u8>, xid: Xid, zxid: Zxid, error: Option<ErrorCode>) -> usize {
         let (start, bytes) = (output.len(), reply::HEAD_BYTES + self.len());
         reply::reply(output, xid, zxid, error, |_| {});
         output[start..][..LENGTH_BYTES].copy_from_slice(&((bytes - LENGTH_BYTES) as i32).to_be_bytes());
@@ -110,7 +110,7 @@ impl Pieces {
     }
 
     /// The next unconsumed bytes, at most `bytes_max` of them.
-    pub fn front(&self, mut bytes_max: usize) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn front(&self, mut bytes_max: usize) -> impl Iterator<Item = &[u8]> {
         let mut consumed_bytes = self.consumed_bytes;
         let finished = self.finished.iter().map(move |piece| &piece.bytes()[std::mem::take(&mut consumed_bytes)..]);
         finished.chain([&self.current[..]]).filter(|bytes| !bytes.is_empty()).map_while(move |bytes| {
@@ -121,7 +121,7 @@ impl Pieces {
     }
 
     /// Drops `count` bytes at the front. Returns whether those were the last.
-    pub fn skip(&mut self, count: usize) -> bool {
+    pub(super) fn skip(&mut self, count: usize) -> bool {
         self.consumed_bytes += count;
         while let Some(piece) = self.finished.pop_front_if(|piece| piece.bytes().len() <= self.consumed_bytes) {
             self.consumed_bytes -= piece.bytes().len();
@@ -134,7 +134,7 @@ impl Pieces {
         self.len() == 0
     }
 
-    pub fn append(&mut self, other: Pieces) {
+    pub(super) fn append(&mut self, other: Pieces) {
         if !other.finished.is_empty() {
             self.finish_piece();
             self.finished.extend(other.finished);
@@ -164,7 +164,7 @@ impl Pieces {
 
 /// The unsent part of a completely built reply.
 #[derive(Debug)]
-pub struct LongReply {
+pub(super) struct LongReply {
     pub rest: Pieces,
     /// Watch events for changes after the read. They are sent after the reply.
     pub events: Vec<u8>,
@@ -173,14 +173,14 @@ pub struct LongReply {
 }
 
 impl LongReply {
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         let Pieces { finished, finished_bytes, current, shared, .. } = &self.rest;
         let unshared_bytes = if shared.is_some() { finished.capacity() * size_of::<Piece>() } else { *finished_bytes };
         unshared_bytes + current.len() + self.events.capacity()
     }
 
     /// Gives `output` the next piece. Returns the reply if it has more.
-    pub fn send_piece(mut self, output: &mut Vec<u8>) -> Option<LongReply> {
+    pub(super) fn send_piece(mut self, output: &mut Vec<u8>) -> Option<LongReply> {
         if !self.rest.move_to(output) {
             return Some(self);
         }

@@ -8,7 +8,7 @@ use super::Settings;
 use super::pool::{Pool, ServerLimit, Usage};
 
 #[derive(Debug)]
-pub struct Outstanding {
+pub(super) struct Outstanding {
     /// The number of requests in all connections' queues.
     pub requests: usize,
     /// The total size of those requests. 0 when `requests` is 0.
@@ -52,7 +52,7 @@ impl Limits {
 }
 
 impl Outstanding {
-    pub fn new(settings: &Settings) -> Outstanding {
+    pub(super) fn new(settings: &Settings) -> Outstanding {
         let mut outstanding = Outstanding {
             requests: 0,
             bytes: 0,
@@ -79,13 +79,13 @@ impl Outstanding {
 
     /// Applies new limits. `large_request_bytes` must not change: `remove` has to classify each queued request as `add`
     /// did.
-    pub fn retune(&mut self, settings: &Settings) {
+    pub(super) fn retune(&mut self, settings: &Settings) {
         self.limits = Limits::of(settings);
         self.rebalance();
     }
 
     /// Publishes this shard's counts, and recomputes its limits from the other shards' usage.
-    pub fn rebalance(&mut self) {
+    pub(super) fn rebalance(&mut self) {
         let others = self.reported_requests.report(self.requests);
         self.requests_max = self.limits.requests.remaining_or_equal_share(others);
         self.throttle = self.limits.throttle.map(|limit| limit.remaining_or_equal_share(others));
@@ -96,21 +96,21 @@ impl Outstanding {
     /// Updates the pool unless all counts were and are 0. So a shard that only reads never touches the pool's cache
     /// lines.
     #[inline]
-    pub fn on_turn_end(&mut self) {
+    pub(super) fn on_turn_end(&mut self) {
         if self.requests | self.reported_requests.reported() | self.reported_large_bytes.reported() != 0 {
             self.rebalance();
         }
     }
 
     /// A request joins a connection's queue.
-    pub fn add(&mut self, bytes: usize) {
+    pub(super) fn add(&mut self, bytes: usize) {
         self.requests += 1;
         self.bytes += bytes;
         self.large_bytes += self.bytes_if_large(bytes);
     }
 
     /// A request leaves a connection's queue.
-    pub fn remove(&mut self, bytes: usize) {
+    pub(super) fn remove(&mut self, bytes: usize) {
         self.requests -= 1;
         self.bytes -= bytes;
         self.large_bytes -= self.bytes_if_large(bytes);
@@ -127,31 +127,31 @@ impl Outstanding {
     }
 
     /// Whether a limit is exceeded. If so, connections with outstanding requests are not read (parity W-16).
-    pub fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.requests > self.requests_max || self.bytes > self.bytes_max
     }
 
     /// The length of the longest request that is not large.
-    pub fn small_bytes_max(&self) -> usize {
+    pub(super) fn small_bytes_max(&self) -> usize {
         self.large_request_bytes.unwrap_or(usize::MAX)
     }
 
     /// Whether a request of this length must be refused under `largeRequestMaxBytes`. If a large request fits, its
     /// bytes are reserved in the pool.
     #[inline]
-    pub fn refuses_large(&mut self, bytes: usize) -> bool {
+    pub(super) fn refuses_large(&mut self, bytes: usize) -> bool {
         self.bytes_if_large(bytes) > 0
             && !self.reported_large_bytes.reserve(self.limits.large_bytes, self.large_bytes, bytes)
     }
 
     /// Whether the request throttle holds every request back.
-    pub fn is_throttled(&self) -> bool {
+    pub(super) fn is_throttled(&self) -> bool {
         self.throttle.is_some_and(|max| self.requests >= max)
     }
 
     /// Whether a waiting request may be accepted. Without the request throttle, the limit is the capacity of the
     /// replica's mailbox.
-    pub fn has_capacity(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.requests < self.throttle.unwrap_or(limits::MAILBOX_MESSAGES)
     }
 }

@@ -66,7 +66,7 @@ impl Default for OversizedLog {
 
 /// A request that is arriving, or a whole multiRead whose header waits in the connection's queue.
 #[derive(Debug)]
-pub struct Oversized {
+pub(super) struct Oversized {
     header: RequestHeader,
     /// The part of the body that has arrived. Empty if the request is refused.
     pub record: Vec<u8>,
@@ -77,13 +77,13 @@ pub struct Oversized {
 }
 
 impl Oversized {
-    pub fn is_arriving(&self) -> bool {
+    pub(super) fn is_arriving(&self) -> bool {
         self.missing_bytes > 0
     }
 }
 
 /// The header and body length of the first frame. `None` if the header is incomplete or the frame has no body.
-pub fn parse_frame_head(bytes: &[u8]) -> Option<(RequestHeader, usize)> {
+pub(super) fn parse_frame_head(bytes: &[u8]) -> Option<(RequestHeader, usize)> {
     let reader = &mut Reader::new(bytes);
     let length = usize::try_from(reader.i32().ok()?).ok().filter(|length| *length > RequestHeader::BYTES)?;
     Some((RequestHeader::decode(reader).ok()?, length - RequestHeader::BYTES))

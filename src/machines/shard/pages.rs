@@ -29,20 +29,20 @@ use super::slices::LongRequest;
 const REPLY_OVERHEAD_BYTES: usize = 128;
 
 /// One child in a list.
-pub struct Child<'a> {
+pub(super) struct Child<'a> {
     pub name: &'a str,
     /// The child's stat and data. `None` if the client may not read them, or did not ask for them.
     pub stat_and_data: Option<(Stat, Option<&'a [u8]>)>,
 }
 
 impl<'a> Child<'a> {
-    pub fn of(name: &'a str, node: &Node<'a>, view: &ClientView<'a>) -> Child<'a> {
+    pub(super) fn of(name: &'a str, node: &Node<'a>, view: &ClientView<'a>) -> Child<'a> {
         let is_readable = view.may_read(node) && view.allows(Action::Read, node.znode().path_bytes());
         Child { name, stat_and_data: is_readable.then(|| (node.stat(), node.data())) }
     }
 
     /// The child's encoded size in a reply. The name and the data each have a length prefix of 4 bytes.
-    pub fn bytes(&self, details: Details) -> usize {
+    pub(super) fn bytes(&self, details: Details) -> usize {
         let data_bytes = 4 + self.stat_and_data.and_then(|(_, data)| data).map_or(0, <[u8]>::len);
         4 + self.name.len() + usize::from(details.stat) * STAT_BYTES + usize::from(details.data) * data_bytes
     }
@@ -50,7 +50,7 @@ impl<'a> Child<'a> {
 
 /// Encodes a list of children, with the fields that its [`ListForm`] includes. A child that the client may not read has
 /// -1 in every field of its stat, and null data.
-pub fn write_list(
+pub(super) fn write_list(
     w: &mut Writer<'_>,
     children: &[Child<'_>],
     parent: &Stat,
@@ -89,7 +89,7 @@ pub(super) struct PendingPage {
 }
 
 impl PendingPage {
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.page.path.len() + self.page.after.len()
     }
 }

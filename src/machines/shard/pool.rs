@@ -43,18 +43,18 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    pub fn of(total: &Total) -> Usage {
+    pub(super) fn of(total: &Total) -> Usage {
         Usage { total: Some(total.clone()), reported: 0 }
     }
 
     #[inline]
-    pub fn reported(&self) -> usize {
+    pub(super) fn reported(&self) -> usize {
         self.reported
     }
 
     /// Reports what this shard uses, and returns what the other shards use. Returns `None` outside a pool.
     #[inline]
-    pub fn report(&mut self, own_usage: usize) -> Option<usize> {
+    pub(super) fn report(&mut self, own_usage: usize) -> Option<usize> {
         let total = self.total.as_ref()?;
         let previous_usage = std::mem::replace(&mut self.reported, own_usage);
         // Only read if nothing has changed. A write would invalidate the cache line for all other shards.
@@ -69,7 +69,7 @@ impl Usage {
 
     /// Tries to reserve `additional` units on top of `own_usage`. Publishes the sum before checking it, so that two
     /// shards cannot both take the remainder. The shard's next report ends the reservation.
-    pub fn reserve(&mut self, limit: ServerLimit, own_usage: usize, additional: usize) -> bool {
+    pub(super) fn reserve(&mut self, limit: ServerLimit, own_usage: usize, additional: usize) -> bool {
         let fits = own_usage + additional <= limit.remaining(self.report(own_usage + additional));
         if !fits {
             self.report(own_usage);
@@ -86,7 +86,7 @@ pub(super) struct ServerLimit {
 }
 
 impl ServerLimit {
-    pub fn new(total: usize, shard_count: u16) -> ServerLimit {
+    pub(super) fn new(total: usize, shard_count: u16) -> ServerLimit {
         ServerLimit { total, share: total.div_ceil(usize::from(shard_count.max(1))) }
     }
 
@@ -99,7 +99,7 @@ impl ServerLimit {
     /// As [`ServerLimit::remaining`], but at least the even share. This is for limits that make clients wait: a shard
     /// that has borrowed must not keep the clients of another shard waiting.
     #[inline]
-    pub fn remaining_or_equal_share(self, others: Option<usize>) -> usize {
+    pub(super) fn remaining_or_equal_share(self, others: Option<usize>) -> usize {
         self.remaining(others).max(self.share)
     }
 }

@@ -24,7 +24,7 @@ const ERROR_RESULT_BYTES: usize = 13;
 /// A request in a connection's queue. The shard answers a `Local` or `Refused` request at the front as soon as the
 /// connection has space in its output and CPU time.
 #[derive(Debug)]
-pub enum Pending {
+pub(super) enum Pending {
     /// The replica has the request.
     Submitted(Submitted),
     /// A request that this shard answers itself when it reaches the front. `payload` is the whole frame. `slot` is a
@@ -36,7 +36,7 @@ pub enum Pending {
 
 /// The placeholder for a request that was sent to the replica.
 #[derive(Clone, Copy, Debug)]
-pub struct Submitted {
+pub(super) struct Submitted {
     /// The replica's answer must have this xid, or the connection is closed.
     pub xid: Xid,
     pub op: OpCode,
@@ -48,7 +48,7 @@ pub struct Submitted {
 
 /// The form in which a client expects the reply to a submitted request; see `keeper_writes.rs`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WriteForm {
+pub(super) enum WriteForm {
     /// An operation of ZooKeeper.
     Plain,
     /// A multi that contains ClickHouse Keeper's operations.
@@ -59,12 +59,12 @@ pub enum WriteForm {
 
 impl Pending {
     #[inline]
-    pub fn local(payload: &[u8], cost: Cost, slot: u32, arrived: Instant) -> Pending {
+    pub(super) fn local(payload: &[u8], cost: Cost, slot: u32, arrived: Instant) -> Pending {
         Pending::Local { payload: SmallVec::from_slice(payload), cost, slot, arrived }
     }
 
     #[inline]
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match self {
             Pending::Submitted(submitted) => submitted.bytes as usize,
             Pending::Local { payload, .. } => payload.len(),
@@ -78,7 +78,7 @@ impl Pending {
 }
 
 #[derive(Debug, Default)]
-pub struct RequestQueue(Option<Box<Requests>>);
+pub(super) struct RequestQueue(Option<Box<Requests>>);
 
 #[derive(Debug, Default)]
 struct Requests {
@@ -104,7 +104,7 @@ impl Requests {
 
 impl RequestQueue {
     #[inline(always)]
-    pub fn push(&mut self, pending: Pending) {
+    pub(super) fn push(&mut self, pending: Pending) {
         let requests = self.0.get_or_insert_default();
         requests.bytes += pending.bytes();
         requests.cost += pending.cost();
@@ -112,7 +112,7 @@ impl RequestQueue {
     }
 
     #[inline(always)]
-    pub fn pop(&mut self) -> Option<Pending> {
+    pub(super) fn pop(&mut self) -> Option<Pending> {
         let requests = self.0.as_mut()?;
         let front = requests.queue.pop_front()?;
         requests.bytes -= front.bytes();
@@ -123,7 +123,7 @@ impl RequestQueue {
 
     /// Takes the first request, if the replica has it and it has this xid.
     #[inline(always)]
-    pub fn pop_submitted(&mut self, xid: Xid) -> Option<Submitted> {
+    pub(super) fn pop_submitted(&mut self, xid: Xid) -> Option<Submitted> {
         let &Pending::Submitted(submitted) = self.front()? else { return None };
         if submitted.xid != xid {
             return None;
@@ -138,56 +138,56 @@ impl RequestQueue {
 
     /// Whether another request may join those that wait.
     #[inline]
-    pub fn has_capacity(&self, cost_max: Cost) -> bool {
+    pub(super) fn has_capacity(&self, cost_max: Cost) -> bool {
         self.len() < limits::CONN_PENDING_MAX && self.bytes() < limits::CONN_PENDING_BYTES_MAX && self.cost() < cost_max
     }
 
     #[inline]
-    pub fn front(&self) -> Option<&Pending> {
+    pub(super) fn front(&self) -> Option<&Pending> {
         self.0.as_ref()?.queue.front()
     }
 
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |requests| requests.queue.len())
     }
 
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// The length of all its requests.
     #[inline]
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |requests| requests.bytes)
     }
 
     /// The cost of the requests that this shard will serve itself.
     #[inline]
-    pub fn cost(&self) -> Cost {
+    pub(super) fn cost(&self) -> Cost {
         self.0.as_ref().map_or(0, |requests| requests.cost)
     }
 
     /// Since when the request throttle keeps the next request out.
     #[inline]
-    pub fn throttled_since(&self) -> Option<Instant> {
+    pub(super) fn throttled_since(&self) -> Option<Instant> {
         self.0.as_ref()?.throttled_since
     }
 
-    pub fn start_throttling(&mut self, since: Instant) {
+    pub(super) fn start_throttling(&mut self, since: Instant) {
         self.0.get_or_insert_default().throttled_since = Some(since);
     }
 
     #[inline]
-    pub fn stop_throttling(&mut self) {
+    pub(super) fn stop_throttling(&mut self) {
         if let Some(requests) = &mut self.0 {
             requests.throttled_since = None;
         }
     }
 
     /// Frees its memory if no request waits.
-    pub fn trim(&mut self) {
+    pub(super) fn trim(&mut self) {
         self.0.take_if(|requests| requests.queue.is_empty() && requests.throttled_since.is_none());
     }
 }

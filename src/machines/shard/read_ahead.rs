@@ -14,7 +14,7 @@ use super::{Effects, Shard, budget};
 
 /// Bytes that follow a connection's `input`. They are stored in pieces, so that serving a request never moves them.
 #[derive(Debug, Default)]
-pub struct ReadAhead {
+pub(super) struct ReadAhead {
     /// Oldest first.
     pieces: VecDeque<Vec<u8>>,
     /// The total capacity of `pieces`.
@@ -25,7 +25,7 @@ pub struct ReadAhead {
 
 impl ReadAhead {
     #[inline]
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.memory
     }
 

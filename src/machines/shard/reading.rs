@@ -32,7 +32,7 @@ const CHILD_BYTES_MIN: usize = 16;
 
 /// The state of a request between two slices.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub(super) struct Progress {
     stage: Stage,
     /// Where the next operation begins in the record of a multiRead.
     next_op_offset: usize,
@@ -53,7 +53,7 @@ pub struct Progress {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Stage {
+pub(super) enum Stage {
     /// The request is one read.
     #[default]
     Single,
@@ -105,7 +105,7 @@ struct Subtree {
 }
 
 impl Progress {
-    pub fn new(stage: Stage) -> Progress {
+    pub(super) fn new(stage: Stage) -> Progress {
         Progress { stage, ..Progress::default() }
     }
 
@@ -117,7 +117,7 @@ impl Progress {
         &mut self.reply
     }
 
-    pub fn reply_bytes(&self) -> usize {
+    pub(super) fn reply_bytes(&self) -> usize {
         self.reply.len()
             + match &self.list {
                 None | Some(PendingList::Names(..) | PendingList::Sorted(_)) => 0,
@@ -129,13 +129,13 @@ impl Progress {
     }
 
     /// The length of the reply so far, as it counts for the limit.
-    pub fn counted_bytes(&self) -> usize {
+    pub(super) fn counted_bytes(&self) -> usize {
         self.reply_bytes().max(self.child_count * CHILD_BYTES_MIN)
     }
 }
 
 /// One slice of the work.
-pub struct ReplyBuilder<'a> {
+pub(super) struct ReplyBuilder<'a> {
     pub progress: &'a mut Progress,
     /// Shows the tree as of the request's start. A `Seen` is a znode in that state.
     pub point: &'a ReadPoint,
@@ -157,14 +157,14 @@ pub struct ReplyBuilder<'a> {
     pub cost_max: Cost,
 }
 
-pub fn error_of(malformed: Malformed) -> ErrorCode {
+pub(super) fn error_of(malformed: Malformed) -> ErrorCode {
     if malformed == UNKNOWN_OPTIONS { ErrorCode::Unimplemented } else { ErrorCode::MarshallingError }
 }
 
 impl<'a> ReplyBuilder<'a> {
     /// Works until the slice's budget is used up, and returns whether the reply is complete. `record` is the whole body
     /// of a multiRead. An `Err` fails the whole request.
-    pub fn advance(&mut self, record: &Reader<'_>) -> Result<bool, ErrorCode> {
+    pub(super) fn advance(&mut self, record: &Reader<'_>) -> Result<bool, ErrorCode> {
         let mut prefetched_to = 0;
         while self.cost < self.cost_max {
             let outcome = match (self.progress.list.take(), self.progress.stage) {
@@ -236,7 +236,7 @@ impl<'a> ReplyBuilder<'a> {
 
     /// Writes an error result for the current operation. The other operations of a multiRead continue (parity MU-08,
     /// MU-11). Returns `Err` if the whole request must fail.
-    pub fn fail(&mut self, error: ErrorCode) -> Result<(), ErrorCode> {
+    pub(super) fn fail(&mut self, error: ErrorCode) -> Result<(), ErrorCode> {
         // ClickHouse treats NoAuth as temporary and retries for minutes, so it gets AuthFailed instead.
         let is_denied = error == ErrorCode::NoAuth && self.flags_read == KeeperFlagsRead::InFirstRequest;
         let error = if is_denied { ErrorCode::AuthFailed } else { error };
@@ -281,7 +281,7 @@ impl<'a> ReplyBuilder<'a> {
     }
 
     /// Answers one read, or opens its list.
-    pub fn begin(&mut self, read: &Read<'_>) -> Result<(), ErrorCode> {
+    pub(super) fn begin(&mut self, read: &Read<'_>) -> Result<(), ErrorCode> {
         self.cost += ENTRY_COST;
         self.view.check_rules_with(|| Action::of_read(read), |path| self.point.get(self.view.tree, path).is_some())?;
         match read {

@@ -16,7 +16,7 @@ const ADDRESSES_MAX: usize = 4;
 pub(super) struct Refusals(VecDeque<(Instant, IpAddr, String)>);
 
 impl Counters {
-    pub fn count_refusal(&mut self, peer: IpAddr, reason: &str, now: Now) {
+    pub(super) fn count_refusal(&mut self, peer: IpAddr, reason: &str, now: Now) {
         self.metrics.count(Counter::ConnectionRejected);
         let Refusals(last) = &mut self.stats.refusals;
         last.retain(|(_, address, _)| *address != peer);

@@ -11,7 +11,7 @@ use super::announced::KeeperFlagsRead;
 use super::conn::Conn;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Rejection {
+pub(super) struct Rejection {
     pub error: ErrorCode,
     scope: Scope,
 }
@@ -43,7 +43,7 @@ impl From<ErrorCode> for Rejection {
 impl Rejection {
     /// Refuses a whole request of any kind. `op` is the code that the client sent, and `record` follows the header.
     #[cold]
-    pub fn of_request(op: i32, record: &[u8], error: ErrorCode) -> Rejection {
+    pub(super) fn of_request(op: i32, record: &[u8], error: ErrorCode) -> Rejection {
         if op != OpCode::Multi.code() {
             return error.into();
         }
@@ -54,11 +54,11 @@ impl Rejection {
         }
     }
 
-    pub fn of_operation(index: u32, op_count: u32, error: ErrorCode) -> Rejection {
+    pub(super) fn of_operation(index: u32, op_count: u32, error: ErrorCode) -> Rejection {
         Rejection { error, scope: Scope::Operation { index, op_count } }
     }
 
-    pub fn result_count(&self) -> u32 {
+    pub(super) fn result_count(&self) -> u32 {
         match self.scope {
             Scope::Single => 0,
             Scope::Operation { op_count, .. } | Scope::Multi { op_count } => op_count,
@@ -72,7 +72,7 @@ impl Rejection {
     /// The refusal of a whole multi keeps its error in the header, as in ZooKeeper, so kazoo raises it as an exception.
     /// ClickHouse accepts no body after a header with an error, so it gets either the results or that header.
     #[cold]
-    pub fn write(self, c: &mut Conn, xid: Xid, zxid: Zxid) {
+    pub(super) fn write(self, c: &mut Conn, xid: Xid, zxid: Zxid) {
         let is_keeper_client = c.extras.flags_read() == KeeperFlagsRead::InFirstRequest;
         let (is_error_in_header, failed_index) = match self.scope {
             Scope::Single => (true, None),

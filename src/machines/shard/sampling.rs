@@ -64,7 +64,7 @@ impl Default for Sampler {
 impl Sampler {
     /// Counts answered requests. If it returns true, [`Sampler::take`] must follow.
     #[inline(always)]
-    pub fn is_due_after(&mut self, kind: RequestKind, count: u64) -> bool {
+    pub(super) fn is_due_after(&mut self, kind: RequestKind, count: u64) -> bool {
         let stride = &mut self.strides[kind as usize];
         stride.since_sample = stride.since_sample.wrapping_add(count);
         stride.since_sample >= stride.length
@@ -72,7 +72,7 @@ impl Sampler {
 
     /// Samples the reply at the end of the connection's output.
     #[cold]
-    pub fn take(&mut self, kind: RequestKind, (conn, c): (ConnId, &mut Conn), zxid: Zxid, arrived: Instant) {
+    pub(super) fn take(&mut self, kind: RequestKind, (conn, c): (ConnId, &mut Conn), zxid: Zxid, arrived: Instant) {
         let stride = &mut self.strides[kind as usize];
         let weight = std::mem::take(&mut stride.since_sample);
         stride.recent += weight;
@@ -94,7 +94,7 @@ impl Sampler {
 
     /// Some output of a connection with samples has been sent.
     #[cold]
-    pub fn on_flushed(&mut self, conn: ConnId, c: &mut Conn) {
+    pub(super) fn on_flushed(&mut self, conn: ConnId, c: &mut Conn) {
         c.has_sample = false;
         for sample in self.unsent.iter_mut().filter(|sample| sample.conn == conn && !sample.is_sent) {
             let sent_bytes = sample.output_bytes.saturating_sub(c.output.len());
@@ -107,7 +107,7 @@ impl Sampler {
     }
 
     /// Forgets the samples of closed connections, and sends the finished samples to the replica.
-    pub fn on_tick(&mut self, is_open: impl Fn(ConnId) -> bool, out: &mut Effects) {
+    pub(super) fn on_tick(&mut self, is_open: impl Fn(ConnId) -> bool, out: &mut Effects) {
         for stride in self.strides.iter_mut().filter(|stride| stride.length != NEVER) {
             stride.recent /= 2;
             stride.length = 1 + stride.recent / SAMPLES_PER_RECENT;

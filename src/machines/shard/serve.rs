@@ -294,13 +294,13 @@ pub(super) struct ClientView<'a> {
 impl<'a> ClientView<'a> {
     /// Applies the access rules to a request. Every read begins here, before it looks at the tree.
     #[inline(always)]
-    pub fn check_rules<'p>(&self, action: impl FnOnce() -> Option<(Action, &'p str)>) -> Result<(), ErrorCode> {
+    pub(super) fn check_rules<'p>(&self, action: impl FnOnce() -> Option<(Action, &'p str)>) -> Result<(), ErrorCode> {
         self.check_rules_with(action, |path| self.tree.get(path).is_some())
     }
 
     /// As [`ClientView::check_rules`], for a read that sees another state than the tree's present one.
     #[inline(always)]
-    pub fn check_rules_with<'p>(
+    pub(super) fn check_rules_with<'p>(
         &self,
         action: impl FnOnce() -> Option<(Action, &'p str)>,
         exists: impl Fn(&str) -> bool,
@@ -312,12 +312,12 @@ impl<'a> ClientView<'a> {
 
     /// Applies the access rules to one path, such as a child in a list.
     #[inline]
-    pub fn allows(&self, action: Action, path: &[u8]) -> bool {
+    pub(super) fn allows(&self, action: Action, path: &[u8]) -> bool {
         self.access.enforcer.as_ref().is_none_or(|it| it.allows(&requester(self.ids, self.peer), action, path))
     }
 
     /// As [`ClientView::allows`], without recording a refusal.
-    pub fn would_allow(&self, action: Action, path: &str) -> bool {
+    pub(super) fn would_allow(&self, action: Action, path: &str) -> bool {
         self.access
             .enforcer
             .as_ref()
@@ -327,7 +327,7 @@ impl<'a> ClientView<'a> {
     /// Checks a read for the fast path in `burst.rs`. After true, the caller must answer the read, because a violation
     /// in report mode is already recorded. After false, nothing is recorded, and the general path refuses the read.
     #[inline]
-    pub fn rules_allow_read(&self, op: OpCode, path: &[u8]) -> bool {
+    pub(super) fn rules_allow_read(&self, op: OpCode, path: &[u8]) -> bool {
         let action = if op == OpCode::Exists { Action::Exists } else { Action::Read };
         self.access
             .enforcer
@@ -337,18 +337,18 @@ impl<'a> ClientView<'a> {
 
     /// The znode, if it is there (else NoNode) and its ACL lets this connection read it (else NoAuth).
     #[inline]
-    pub fn readable(&self, path: &str) -> Result<Node<'a>, ErrorCode> {
+    pub(super) fn readable(&self, path: &str) -> Result<Node<'a>, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NoNode)?;
         if self.may_read(&node) { Ok(node) } else { Err(ErrorCode::NoAuth) }
     }
 
     #[inline]
-    pub fn may_read(&self, node: &Node<'a>) -> bool {
+    pub(super) fn may_read(&self, node: &Node<'a>) -> bool {
         self.permits(node, Perms::READ)
     }
 
     /// As [`ClientView::may_read`], for a znode as it was at the start of a long read.
-    pub fn may_read_seen(&self, seen: &Seen<'_>) -> bool {
+    pub(super) fn may_read_seen(&self, seen: &Seen<'_>) -> bool {
         seen.znode.acl_id() == AclId::OPEN || acl::permits(seen.acl, self.ids, Perms::READ, self.rules)
     }
 
@@ -402,7 +402,7 @@ fn is_client_op(op: OpCode) -> bool {
 impl ReadHandler<'_> {
     /// Serves the first requests in a connection's queue. Stops at one that waits for the replica, when the visit's
     /// budget is used up, or when the client has to read first.
-    pub fn serve_queue(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
+    pub(super) fn serve_queue(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         while let Some(c) = self.clients.conns.get(conn) {
             if c.has_nothing_to_serve() {
                 return;
@@ -421,7 +421,7 @@ impl ReadHandler<'_> {
     }
 
     /// Serves the first request in a connection's queue. The connection must have something to serve.
-    pub fn serve_front(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
+    pub(super) fn serve_front(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         if c.long_request.is_some() {
             return self.continue_long_request(conn, now, out);

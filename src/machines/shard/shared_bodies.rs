@@ -12,7 +12,7 @@ use ringkeeper_wire::base::Zxid;
 
 /// Identifies one copy in memory of a znode's value or child names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Version {
+pub(super) enum Version {
     /// Includes `aversion`, because a setACL also makes a new copy of the value.
     Value { mzxid: Zxid, aversion: i32 },
     /// `last_piece` is a memory address. It distinguishes names that were evicted from the cache and sorted again.
@@ -20,7 +20,7 @@ pub enum Version {
 }
 
 #[derive(Default)]
-pub struct SharedBodies {
+pub(super) struct SharedBodies {
     by_path: BTreeMap<(Version, Arc<str>), Weak<SharedBody>>,
     /// The total size of all live [`SharedBody`] values.
     bytes: Arc<AtomicUsize>,
@@ -28,7 +28,7 @@ pub struct SharedBodies {
 
 /// A guard that keeps `bytes` counted in `total` until the last reply drops it.
 #[derive(Debug)]
-pub struct SharedBody {
+pub(super) struct SharedBody {
     pub path: Arc<str>,
     bytes: usize,
     total: Arc<AtomicUsize>,
@@ -36,7 +36,7 @@ pub struct SharedBody {
 
 impl SharedBody {
     /// The size divided by the number of replies that share the body.
-    pub fn share(self: &Arc<SharedBody>) -> usize {
+    pub(super) fn share(self: &Arc<SharedBody>) -> usize {
         self.bytes / Arc::strong_count(self)
     }
 }
@@ -49,12 +49,12 @@ impl Drop for SharedBody {
 
 impl SharedBodies {
     #[inline]
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Relaxed)
     }
 
     /// Returns the guard for this version. Only its first holder adds `bytes` to the total.
-    pub fn hold(&mut self, path: &str, version: Version, bytes: usize) -> Arc<SharedBody> {
+    pub(super) fn hold(&mut self, path: &str, version: Version, bytes: usize) -> Arc<SharedBody> {
         if self.bytes() == 0 {
             self.by_path.clear();
         }
@@ -68,7 +68,7 @@ impl SharedBodies {
         })
     }
 
-    pub fn forget_unused(&mut self) {
+    pub(super) fn forget_unused(&mut self) {
         self.by_path.retain(|_, body| body.strong_count() > 0);
     }
 }

@@ -72,7 +72,7 @@ pub(super) struct PartialReply {
 impl LongRequest {
     /// The buffer for watch events that must follow this reply, because the reply shows the tree before their changes.
     /// `None` if events may be sent at once.
-    pub fn events(&mut self) -> Option<&mut Vec<u8>> {
+    pub(super) fn events(&mut self) -> Option<&mut Vec<u8>> {
         match self {
             LongRequest::List(list) => Some(&mut list.written.events),
             LongRequest::Read(read) => Some(&mut read.progress.events.fired),
@@ -82,13 +82,13 @@ impl LongRequest {
     }
 
     #[cold]
-    pub fn is_reply(&self) -> bool {
+    pub(super) fn is_reply(&self) -> bool {
         matches!(self, LongRequest::Reply(_))
     }
 
     /// Its memory, in bytes.
     #[inline(never)]
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         match self {
             LongRequest::List(list) => list.written.reply.capacity() + list.written.events.capacity(),
             LongRequest::Watches(watches) => watches.memory(),

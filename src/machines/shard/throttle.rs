@@ -147,24 +147,24 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    pub fn new(rules: ConnectionThrottle, shard_count: u16, now: Instant) -> Bucket {
+    pub(super) fn new(rules: ConnectionThrottle, shard_count: u16, now: Instant) -> Bucket {
         Bucket { tokens: Arc::new(Mutex::new(TokenBucket::new(rules, shard_count, now))), divisor: shard_count }
     }
 
-    pub fn join(&mut self, shared: &SharedBucket) {
+    pub(super) fn join(&mut self, shared: &SharedBucket) {
         let TokenBucket { rules, refilled_at, .. } = *self.lock();
         *self = Bucket { tokens: shared.get_or_init(|| Bucket::new(rules, 1, refilled_at).tokens).clone(), divisor: 1 };
     }
 
     /// Begins with a full bucket if the rules are new.
-    pub fn retune(&self, rules: ConnectionThrottle, now: Instant) {
+    pub(super) fn retune(&self, rules: ConnectionThrottle, now: Instant) {
         let mut tokens = self.lock();
         if tokens.rules != rules {
             *tokens = TokenBucket::new(rules, self.divisor, now);
         }
     }
 
-    pub fn lock(&self) -> MutexGuard<'_, TokenBucket> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, TokenBucket> {
         self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -39,7 +39,7 @@ pub(super) struct PendingWatches {
 }
 
 impl PendingWatches {
-    pub fn new(meta: RequestMeta, lists: &SetWatches<'_>) -> PendingWatches {
+    pub(super) fn new(meta: RequestMeta, lists: &SetWatches<'_>) -> PendingWatches {
         let (mut paths, mut watches) = (String::new(), VecDeque::with_capacity(lists.path_count));
         lists.for_each(|list, path| {
             let start = paths.len() as u32;
@@ -50,7 +50,7 @@ impl PendingWatches {
     }
 
     /// Its memory, in bytes.
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.paths.capacity() + self.watches.capacity() * size_of::<(WatchList, Range<u32>)>()
     }
 }

@@ -29,7 +29,7 @@ use super::slow::AnsweredRead;
 
 /// A read whose reply is not complete yet.
 #[derive(Debug)]
-pub struct PendingRead {
+pub(super) struct PendingRead {
     meta: RequestMeta,
     /// The last applied zxid when the read started. The whole reply shows the tree at this zxid.
     zxid: Zxid,
@@ -43,7 +43,7 @@ pub struct PendingRead {
 }
 
 impl PendingRead {
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.record.len() + self.point.memory() + self.progress.reply_bytes() + self.progress.events.memory()
     }
 }

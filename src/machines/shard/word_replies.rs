@@ -43,7 +43,7 @@ pub(super) struct WordReplies {
 
 impl WordReplies {
     /// The memory in bytes, without the pieces: those count as their connections' output.
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.lengths().sum::<usize>() + self.readers.len() * SOCKET_BYTES
     }
 
@@ -55,7 +55,7 @@ impl WordReplies {
         self.lengths().sum::<usize>() - self.lengths().max().unwrap_or(0)
     }
 
-    pub fn forget(&mut self, conn: ConnId) {
+    pub(super) fn forget(&mut self, conn: ConnId) {
         self.readers.remove(&conn);
     }
 

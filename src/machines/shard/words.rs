@@ -99,7 +99,7 @@ impl Default for WordRequests {
 }
 
 impl WordRequests {
-    pub fn recount_memory(&mut self) {
+    pub(super) fn recount_memory(&mut self) {
         self.bytes = self.replies.memory();
     }
 
@@ -228,7 +228,13 @@ impl Shard {
 
 impl WordHandler<'_> {
     /// Answers a four-letter word, and returns how many bytes were used. `None` if the bytes do not begin with a word.
-    pub fn try_four_letter_word(&mut self, conn: ConnId, rest: &[u8], now: Now, out: &mut Effects) -> Option<usize> {
+    pub(super) fn try_four_letter_word(
+        &mut self,
+        conn: ConnId,
+        rest: &[u8],
+        now: Now,
+        out: &mut Effects,
+    ) -> Option<usize> {
         let head = rest.first_chunk::<4>()?;
         if let Some(word) = KeeperWord::from_bytes(*head) {
             self.on_keeper_word(conn, *head, word, now, out);

@@ -56,14 +56,14 @@ impl Admission for NoLimits {
 }
 
 /// Enforces `maxCnxns` and `maxClientCnxns`. Shared with the shards, which release a slot when a connection closes.
-pub struct ConnectionLimits(Mutex<shard::Admission>);
+pub(crate) struct ConnectionLimits(Mutex<shard::Admission>);
 
 impl ConnectionLimits {
-    pub fn new(config: &Config) -> ConnectionLimits {
+    pub(crate) fn new(config: &Config) -> ConnectionLimits {
         ConnectionLimits(Mutex::new(shard::Admission::new(config.client.max_client_cnxns, config.client.max_cnxns)))
     }
 
-    pub fn apply_reload(&self, config: &Config) {
+    pub(crate) fn apply_reload(&self, config: &Config) {
         self.0.lock().expect("no holder panics").retune(config.client.max_client_cnxns, config.client.max_cnxns);
     }
 }
@@ -94,7 +94,7 @@ pub enum TlsMode {
 
 /// SO_KEEPALIVE.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum KeepAlive {
+pub(crate) enum KeepAlive {
     On,
     Off,
 }
@@ -106,11 +106,11 @@ impl From<bool> for KeepAlive {
 }
 
 /// A listening socket for clients, and their protocol.
-pub type ClientListener = (TcpListener, TlsMode);
+pub(crate) type ClientListener = (TcpListener, TlsMode);
 
 /// An admitted connection on its way to its shard.
 #[derive(Debug)]
-pub struct Arrival {
+pub(crate) struct Arrival {
     pub stream: TcpStream,
     pub peer: SocketAddr,
     pub tls_mode: TlsMode,
@@ -135,7 +135,7 @@ impl Arrival {
 
 /// A shard's share of the connections.
 #[derive(Default)]
-pub struct Load {
+pub(crate) struct Load {
     pub connections: AtomicUsize,
     /// The shard has noticed every client that closed before this time. Holds the microseconds of an `Instant`.
     pub polled_until_micros: AtomicU64,
@@ -147,17 +147,17 @@ pub struct Load {
 impl Load {
     /// Exempt half-closed connections get at most an eighth of the `descriptors`, split evenly
     /// between the shards.
-    pub fn new(descriptors: u64, shards: usize) -> Load {
+    pub(crate) fn new(descriptors: u64, shards: usize) -> Load {
         let exempt_max = EXEMPT_MAX.min(descriptors as usize / 8).div_ceil(shards);
         Load { exempt_max, ..Load::default() }
     }
 }
 
 /// How a new connection reaches its shard.
-pub type ShardRoute = Route<Arrival>;
+pub(crate) type ShardRoute = Route<Arrival>;
 
 /// Accepts connections for all shards. Runs on the core of the first shard.
-pub struct Acceptor {
+pub(crate) struct Acceptor {
     listeners: Vec<ClientListener>,
     /// Delivers a new listener when a reconfiguration moves the client port. The TLS-only port does not move.
     rebound: Rebound<ClientListener>,
@@ -201,7 +201,7 @@ const ACCEPTS_PER_TURN_MAX: usize = 256;
 const RESERVED_DESCRIPTORS: usize = 32;
 const RESERVE_USES_PER_SECOND: usize = 8;
 const RAISE_LIMIT_ADVICE: &str = "raise the limit of open files (ulimit -n, LimitNOFILE=)";
-pub const NO_DESCRIPTORS: &str = "no file descriptor is free";
+pub(crate) const NO_DESCRIPTORS: &str = "no file descriptor is free";
 
 /// The most half-closed connections that are exempt from the limits, for all shards together.
 const EXEMPT_MAX: usize = 256;
@@ -226,7 +226,7 @@ const WARNING_INTERVAL_MS: u64 = 1_000;
 /// Accepted connections inherit the options of the listening socket (tcp(7), socket(7)) at the moment of the TCP
 /// handshake. The kernel shakes hands as soon as the socket listens, long before the server has read its data. So all
 /// options are set before that.
-pub fn listen(address: SocketAddr, backlog: i32, keepalive: KeepAlive) -> io::Result<TcpListener> {
+pub(crate) fn listen(address: SocketAddr, backlog: i32, keepalive: KeepAlive) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
@@ -243,13 +243,13 @@ pub fn listen(address: SocketAddr, backlog: i32, keepalive: KeepAlive) -> io::Re
 }
 
 /// Whether this machine has IPv6.
-pub fn ipv6_exists() -> bool {
+pub(crate) fn ipv6_exists() -> bool {
     TcpListener::bind((std::net::Ipv6Addr::LOCALHOST, 0)).is_ok()
 }
 
 impl Acceptor {
     /// `descriptors`: how many file descriptors this process may have.
-    pub fn new(
+    pub(crate) fn new(
         (listeners, rebound): (Vec<ClientListener>, Rebound<ClientListener>),
         routes: Vec<ShardRoute>,
         loads: Vec<Arc<Load>>,
@@ -281,12 +281,12 @@ impl Acceptor {
     }
 
     /// Reserves descriptors for connections that are not those of clients.
-    pub fn reserve_descriptors(&mut self, descriptors: usize) {
+    pub(crate) fn reserve_descriptors(&mut self, descriptors: usize) {
         self.client_descriptors_max = self.client_descriptors_max.saturating_sub(descriptors).max(1);
     }
 
     /// Registers the listeners, and the timer that ends a pause, under one token.
-    pub fn register(&self, poller: &Poller, token: u64) -> io::Result<()> {
+    pub(crate) fn register(&self, poller: &Poller, token: u64) -> io::Result<()> {
         for (listener, _) in &self.listeners {
             poller.register(listener, token, Interest::Read)?;
         }
@@ -294,7 +294,7 @@ impl Acceptor {
     }
 
     /// Takes a listener that was bound in place of the old one.
-    pub fn take_new_listeners(&mut self, poller: &Poller, token: u64) {
+    pub(crate) fn take_new_listeners(&mut self, poller: &Poller, token: u64) {
         let mut rebound = Vec::new();
         self.rebound.take(&mut rebound);
         let Some(listeners) = rebound.pop() else { return };
@@ -309,17 +309,17 @@ impl Acceptor {
     }
 
     /// The poller has reported the token.
-    pub fn on_ready(&mut self) {
+    pub(crate) fn on_ready(&mut self) {
         self.may_have_connections = true;
     }
 
-    pub fn has_pending(&self) -> bool {
+    pub(crate) fn has_pending(&self) -> bool {
         self.may_have_connections
     }
 
     /// Accepts waiting connections. Those for this executor's shard go to `local`; [`Acceptor::send_to_shards`] sends
     /// the others. Returns whether there were any.
-    pub fn turn(&mut self, machine: &mut impl ShardMachine, now: Now, local: &mut Vec<Arrival>) -> bool {
+    pub(crate) fn turn(&mut self, machine: &mut impl ShardMachine, now: Now, local: &mut Vec<Arrival>) -> bool {
         if !std::mem::take(&mut self.may_have_connections) {
             return false;
         }
@@ -374,7 +374,7 @@ impl Acceptor {
     }
 
     /// Sends the other executors their new connections. Returns how many.
-    pub fn send_to_shards(&mut self) -> usize {
+    pub(crate) fn send_to_shards(&mut self) -> usize {
         self.routes.iter_mut().map(|route| if let Route::Remote(outbox) = route { outbox.send() } else { 0 }).sum()
     }
 

@@ -11,8 +11,8 @@
 //!
 //! This module only moves bytes. The shard parses requests, tracks sessions and decides when to close a connection.
 
-pub mod accept;
-pub mod keyring;
+pub(crate) mod accept;
+pub(crate) mod keyring;
 mod pacing;
-pub mod sockets;
-pub mod waiting_room;
+pub(crate) mod sockets;
+pub(crate) mod waiting_room;

@@ -20,7 +20,7 @@ const ADMISSION_GAP_MS_MAX: u64 = 50;
 /// Above this many tracked clients, the oldest idle clients are forgotten.
 const TRACKED_MAX: usize = 256;
 
-pub struct Pacing<Client> {
+pub(super) struct Pacing<Client> {
     /// How many clients have disconnected with unfinished work since `window_start`.
     abandoned_count: usize,
     window_start: Instant,
@@ -31,7 +31,7 @@ pub struct Pacing<Client> {
 }
 
 impl<Client: Copy> Pacing<Client> {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Pacing {
             abandoned_count: 0,
             window_start: Instant::default(),
@@ -40,15 +40,15 @@ impl<Client: Copy> Pacing<Client> {
         }
     }
 
-    pub fn is_on(&self) -> bool {
+    pub(super) fn is_on(&self) -> bool {
         self.active_until.is_some()
     }
 
-    pub fn on_abandoned_work(&mut self) {
+    pub(super) fn on_abandoned_work(&mut self) {
         self.abandoned_count += 1;
     }
 
-    pub fn on_tick(&mut self, now: Instant) {
+    pub(super) fn on_tick(&mut self, now: Instant) {
         self.active_until.take_if(|active_until| *active_until <= now);
         if self.abandoned_count >= ABANDONED_PER_SECOND_MAX {
             self.active_until = Some(now.plus_ms(PACED_MS));
@@ -58,14 +58,14 @@ impl<Client: Copy> Pacing<Client> {
         }
     }
 
-    pub fn on_admitted(&mut self, client: Client, now: Instant) {
+    pub(super) fn on_admitted(&mut self, client: Client, now: Instant) {
         if self.is_on() {
             self.recently_admitted.push((client, now));
         }
     }
 
     /// How many clients may be admitted now. Unlimited while pacing is off.
-    pub fn free_slots(&mut self, now: Instant, mut has_work: impl FnMut(Client) -> bool) -> usize {
+    pub(super) fn free_slots(&mut self, now: Instant, mut has_work: impl FnMut(Client) -> bool) -> usize {
         let (mut busy_count, mut excess_count) = (0, self.recently_admitted.len().saturating_sub(TRACKED_MAX));
         // Count the busy clients and keep them. An idle client may become busy again, so it is kept too, unless it is
         // too old or the list is too long.

@@ -29,7 +29,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use backlog::Backlog;
-pub use handshakes::HandshakeRules;
+pub(crate) use handshakes::HandshakeRules;
 use handshakes::Handshakes;
 use held::DelayedReplies;
 use ringkeeper_machines::shard::{Close, Effects, SecureNews};
@@ -46,7 +46,7 @@ use crate::executor::engine::{Engine, Outgoing, Ready, Received, Sent, send_from
 use crate::executor::machines::ShardMachine;
 
 /// The sockets behind a shard's connections. Runs on every shard core.
-pub struct ClientSockets {
+pub(crate) struct ClientSockets {
     conns: Vec<Option<Conn>>,
     /// Connections whose socket may have bytes. Each is here at most once (`Conn::in_ready_queue`).
     ready: Vec<ConnId>,
@@ -187,7 +187,7 @@ const COMPACT_BYTES: usize = 64 * 1024;
 const _: () = assert!(size_of::<Option<Conn>>() <= 64);
 
 impl ClientSockets {
-    pub fn new(
+    pub(crate) fn new(
         connection_limits: Arc<dyn Admission>,
         load: Arc<Load>,
         keyring: Option<Arc<Keyring>>,
@@ -217,12 +217,12 @@ impl ClientSockets {
     }
 
     /// The connections that this shard has been given.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.load.connections.load(Relaxed)
     }
 
     /// Takes in a connection that has been admitted and counted.
-    pub fn open(
+    pub(crate) fn open(
         &mut self,
         arrival: Arrival,
         engine: &mut Engine,
@@ -279,7 +279,7 @@ impl ClientSockets {
     }
 
     /// Notes an event of the poller. `read` and `flush` do the work.
-    pub fn on_ready(&mut self, ready: Ready, out: &mut Effects) {
+    pub(crate) fn on_ready(&mut self, ready: Ready, out: &mut Effects) {
         let id = conn_id(ready.token);
         if let Some(conn) = self.get(id) {
             conn.ended |= ready.ended;
@@ -330,7 +330,7 @@ impl ClientSockets {
     ///
     /// - The socket is broken, so no reply could be sent.
     /// - Its requests wait for a quorum. The shard must not resubmit the writes of a client that has left.
-    pub fn read<M: ShardMachine>(
+    pub(crate) fn read<M: ShardMachine>(
         &mut self,
         shard: &mut M,
         engine: &mut Engine,
@@ -416,7 +416,7 @@ impl ClientSockets {
     /// must follow at once.
     ///
     /// `takes_requests` is false while the server is stopping, or while the replica's mailbox is full.
-    pub fn end_turn(
+    pub(crate) fn end_turn(
         &mut self,
         takes_requests: bool,
         shard: &mut impl ShardMachine,
@@ -519,7 +519,7 @@ impl ClientSockets {
     }
 
     /// Checks the clients that wait for a handshake, and closes silent connections on reserved descriptors.
-    pub fn check_new_connections(
+    pub(crate) fn check_new_connections(
         &mut self,
         engine: &mut Engine,
         shard: &mut impl ShardMachine,
@@ -537,7 +537,7 @@ impl ClientSockets {
     }
 
     /// Resets closed connections whose clients have not read their last replies in time.
-    pub fn on_tick(&mut self, now: Now) {
+    pub(crate) fn on_tick(&mut self, now: Now) {
         // Publish to the acceptor up to which time this shard has seen all closes. That is the previous tick and not
         // `now`, because connections that were added in this turn have not been polled yet.
         self.load.polled_until_micros.store(self.last_tick.0, Relaxed);
@@ -560,7 +560,7 @@ impl ClientSockets {
     /// Closes every connection because the server stops. Sends as much output as possible.
     ///
     /// Returns false while a client still has to read replies.
-    pub fn close_all(&mut self, engine: &mut Engine, shard: &mut impl ShardMachine, now: Now) -> bool {
+    pub(crate) fn close_all(&mut self, engine: &mut Engine, shard: &mut impl ShardMachine, now: Now) -> bool {
         for slot in 0..self.conns.len() {
             let Some(conn) = &self.conns[slot] else { continue };
             let conn = ConnId { slot: slot as u32, generation: conn.generation };
@@ -660,6 +660,6 @@ impl Closing {
 }
 
 /// Resets the connection when its descriptor is dropped.
-pub fn reset_on_close(stream: &TcpStream) {
+pub(crate) fn reset_on_close(stream: &TcpStream) {
     let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
 }

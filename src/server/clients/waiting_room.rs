@@ -15,7 +15,7 @@ const LASTING_OVERLOAD_MS: u64 = 2_000;
 /// How long a source is remembered after its last arrival. Under overload, a new source is served first.
 const SOURCE_KEPT_MS: u64 = 500;
 
-pub struct FairQueue<Source, Client> {
+pub(crate) struct FairQueue<Source, Client> {
     /// The clients of each source, oldest first. `retain` keeps an empty queue for `SOURCE_KEPT_MS`. Otherwise a source
     /// whose clients keep leaving would count as new each time, and be served first.
     queues: BTreeMap<Source, Queue<Client>>,
@@ -31,7 +31,7 @@ struct Queue<Client> {
 }
 
 impl<Source: Ord + Copy, Client> FairQueue<Source, Client> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         FairQueue {
             queues: BTreeMap::new(),
             round_robin: VecDeque::new(),
@@ -40,23 +40,23 @@ impl<Source: Ord + Copy, Client> FairQueue<Source, Client> {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    pub fn is_overloaded(&self, now: Instant) -> bool {
+    pub(crate) fn is_overloaded(&self, now: Instant) -> bool {
         !self.is_empty() && now.millis_since(self.nonempty_since) > OVERLOAD_MS
     }
 
-    pub fn has_lasting_overload(&self, now: Instant) -> bool {
+    pub(crate) fn has_lasting_overload(&self, now: Instant) -> bool {
         !self.is_empty() && now.millis_since(self.nonempty_since) > LASTING_OVERLOAD_MS
     }
 
-    pub fn enter(&mut self, source: Source, client: Client, now: Instant) {
+    pub(crate) fn enter(&mut self, source: Source, client: Client, now: Instant) {
         if self.is_empty() {
             self.nonempty_since = now;
         }
@@ -73,7 +73,7 @@ impl<Source: Ord + Copy, Client> FairQueue<Source, Client> {
     }
 
     /// The client whose work begins now.
-    pub fn next(&mut self, now: Instant) -> Option<Client> {
+    pub(crate) fn next(&mut self, now: Instant) -> Option<Client> {
         let is_overloaded = self.is_overloaded(now);
         loop {
             let source = self.round_robin.pop_front()?;
@@ -88,7 +88,7 @@ impl<Source: Ord + Copy, Client> FairQueue<Source, Client> {
     }
 
     /// Forgets the clients that have left. Under overload their turn might never come.
-    pub fn retain(&mut self, now: Instant, mut is_connected: impl FnMut(&Client) -> bool) {
+    pub(crate) fn retain(&mut self, now: Instant, mut is_connected: impl FnMut(&Client) -> bool) {
         self.count = 0;
         self.queues.retain(|_, Queue { clients, last_arrival }| {
             clients.retain(&mut is_connected);

@@ -9,7 +9,7 @@ use std::path::Path;
 use ringkeeper_sys::mounts::{self, Mount};
 
 /// `path` is the file or directory that was to be written. The advice is about the directory that contains it.
-pub fn error_with_advice(path: &Path, error: &Error) -> String {
+pub(crate) fn error_with_advice(path: &Path, error: &Error) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
     let barrier = || {
         let existing = path.ancestors().find_map(|it| it.canonicalize().ok())?;

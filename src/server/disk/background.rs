@@ -27,7 +27,7 @@ use super::write_throttle::JournalActivity;
 use crate::executor::helper::News;
 use crate::executor::wake::Wake;
 
-pub enum BackgroundTask {
+pub(super) enum BackgroundTask {
     Effect(DiskEffect),
     /// Deletes the files that the order names, and measures the disk space.
     Measure(RoomOrder),
@@ -35,10 +35,10 @@ pub enum BackgroundTask {
     PreserveHistory(Succession),
 }
 
-pub type BackgroundDisk = TaskHandle<BackgroundTask, DiskNews>;
+pub(super) type BackgroundDisk = TaskHandle<BackgroundTask, DiskNews>;
 
 /// Adds the task to `bulk`. The task slows down while `activity` shows that the journal is busy.
-pub fn add(
+pub(super) fn add(
     bulk: &mut BulkTasks,
     settings: DiskSettings,
     activity: Arc<JournalActivity>,

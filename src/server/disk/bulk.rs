@@ -45,7 +45,7 @@ const IDLE_WAKE_INTERVAL: Duration = Duration::from_secs(5);
 const YIELD_SLEEP: Duration = Duration::from_micros(50);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Job {
+pub(crate) enum Job {
     /// Segments, snapshots, deletions. The journal may be waiting for it.
     Maintenance,
     /// Reads the journal for learners.
@@ -86,7 +86,7 @@ type Task = Box<dyn FnOnce(TaskContext) -> Pin<Box<dyn Future<Output = ()>>> + S
 
 /// Lets a task block, sleep and yield, whether it runs on glommio or on its own thread.
 #[derive(Clone)]
-pub struct TaskContext {
+pub(crate) struct TaskContext {
     /// The thread for its blocking calls. `None`: it has a thread of its own.
     blocking_calls: Option<mpsc::Sender<BlockingCall>>,
     /// Tracks whether the task is idle, so that the executor's thread can park. `None` without glommio.
@@ -94,12 +94,12 @@ pub struct TaskContext {
 }
 
 impl TaskContext {
-    pub fn is_on_glommio(&self) -> bool {
+    pub(crate) fn is_on_glommio(&self) -> bool {
         self.blocking_calls.is_some()
     }
 
     /// Makes a call that may block, without holding up other tasks.
-    pub async fn unblock<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> T {
+    pub(crate) async fn unblock<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> T {
         let Some(blocking_calls) = &self.blocking_calls else { return call() };
         let (result, awaited) = oneshot::channel();
         let _ = blocking_calls.send(Box::new(move || drop(result.send(call()))));
@@ -108,19 +108,19 @@ impl TaskContext {
 
     /// Awaits the task's next request. While all tasks wait here, their thread is parked. glommio's timers do not wake
     /// a parked thread, so a timer inside `next_request` may fire up to [`IDLE_WAKE_INTERVAL`] late.
-    pub async fn idle<T>(&self, next_request: impl Future<Output = T>) -> T {
+    pub(crate) async fn idle<T>(&self, next_request: impl Future<Output = T>) -> T {
         match &self.idle_waker {
             Some(idle_waker) => idle_waker.idle(next_request).await,
             None => next_request.await,
         }
     }
 
-    pub async fn sleep(&self, time: Duration) {
+    pub(crate) async fn sleep(&self, time: Duration) {
         if self.is_on_glommio() { glommio::timer::sleep(time).await } else { tokio::time::sleep(time).await }
     }
 
     /// Yields to other tasks. Call it between the steps of a long computation.
-    pub async fn yield_now(&self) {
+    pub(crate) async fn yield_now(&self) {
         if self.is_on_glommio() {
             glommio::timer::sleep(YIELD_SLEEP).await;
         }
@@ -128,23 +128,23 @@ impl TaskContext {
 }
 
 /// An executor's handle of a task. When it is dropped, the task ends after the requests that it has got.
-pub struct TaskHandle<Request, Reply> {
+pub(crate) struct TaskHandle<Request, Reply> {
     requests: UnboundedSender<Request>,
     replies: Arc<News<Reply>>,
 }
 
 impl<Request, Reply> TaskHandle<Request, Reply> {
-    pub fn submit(&self, request: Request) {
+    pub(crate) fn submit(&self, request: Request) {
         // The task lives as long as this sender.
         let _ = self.requests.send(request);
     }
 
-    pub fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.replies.has_pending()
     }
 
     /// All news, oldest first.
-    pub fn take_news(&self) -> Vec<Reply> {
+    pub(crate) fn take_news(&self) -> Vec<Reply> {
         let mut news = Vec::new();
         self.replies.take(&mut news);
         news
@@ -153,17 +153,17 @@ impl<Request, Reply> TaskHandle<Request, Reply> {
 
 /// The tasks, before they are started.
 #[derive(Default)]
-pub struct BulkTasks {
+pub(crate) struct BulkTasks {
     tasks: Vec<(Job, Task)>,
 }
 
 impl BulkTasks {
-    pub fn add(&mut self, job: Job, work: impl AsyncFnOnce(TaskContext) + Send + 'static) {
+    pub(crate) fn add(&mut self, job: Job, work: impl AsyncFnOnce(TaskContext) + Send + 'static) {
         self.tasks.push((job, Box::new(move |context| Box::pin(work(context)))));
     }
 
     /// The directories stay locked until every task has ended.
-    pub fn keep_locked(&mut self, lock: &Arc<super::files::Lock>) {
+    pub(crate) fn keep_locked(&mut self, lock: &Arc<super::files::Lock>) {
         for (job, task) in std::mem::take(&mut self.tasks) {
             let lock = lock.clone();
             self.add(job, async move |context| {
@@ -175,7 +175,7 @@ impl BulkTasks {
 
     /// Adds a task that takes requests, and wakes `executor` when it has news. `work` must return when the channel is
     /// closed.
-    pub fn serve<Request: Send + 'static, Reply: Send + 'static>(
+    pub(crate) fn serve<Request: Send + 'static, Reply: Send + 'static>(
         &mut self,
         job: Job,
         executor: Arc<Wake>,
@@ -190,7 +190,7 @@ impl BulkTasks {
     /// Starts the tasks: on glommio if it `may_use_ring` and can start. The new threads inherit the caller's CPUs.
     ///
     /// Errors: a thread could not be started.
-    pub fn start(self, may_use_ring: bool) -> io::Result<()> {
+    pub(crate) fn start(self, may_use_ring: bool) -> io::Result<()> {
         let ((urgent, urgent_calls), (low_priority, low_priority_calls)) =
             (mpsc::channel::<BlockingCall>(), mpsc::channel::<BlockingCall>());
         let Some((executor, main_waker)) = may_use_ring.then(|| start_executor(urgent.clone())).transpose()?.flatten()
@@ -304,7 +304,7 @@ fn spawn(name: &str, is_urgent: bool, work: impl FnOnce() + Send + 'static) -> i
 
 /// Runs a test as a task: without a ring, and with one where this machine has it.
 #[cfg(test)]
-pub fn with_and_without_io_uring(test: impl AsyncFnOnce(TaskContext) + Clone + Send + 'static) {
+pub(crate) fn with_and_without_io_uring(test: impl AsyncFnOnce(TaskContext) + Clone + Send + 'static) {
     use futures_lite::FutureExt;
 
     for may_use_ring in [false, true] {

@@ -205,7 +205,7 @@ fn os_error(error: GlommioError<()>) -> io::Error {
 }
 
 /// A file under its temporary name. End it with [`NewFile::close`] or [`NewFile::discard`]: dropping it blocks.
-pub struct NewFile {
+pub(super) struct NewFile {
     file: BulkFile,
     /// Owns the temporary name. It renames the file when finished, and deletes it when dropped.
     draft: Draft,
@@ -215,7 +215,7 @@ pub struct NewFile {
 }
 
 impl NewFile {
-    pub async fn create(context: &TaskContext, path: PathBuf) -> io::Result<NewFile> {
+    pub(super) async fn create(context: &TaskContext, path: PathBuf) -> io::Result<NewFile> {
         let create = move || Draft::fresh(&path).and_then(|draft| Ok((draft.file().try_clone()?, draft)));
         let (file, draft) = context.unblock(create).await?;
         Ok(NewFile {
@@ -227,7 +227,7 @@ impl NewFile {
     }
 
     /// Reserves all blocks at once, if the file system can, so that they are contiguous.
-    pub async fn reserve(&self, bytes: u64) -> io::Result<()> {
+    pub(super) async fn reserve(&self, bytes: u64) -> io::Result<()> {
         let file = self.file.buffered.clone();
         let reserve = move || rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes);
         match self.file.context.unblock(reserve).await.map_err(io::Error::from) {
@@ -237,14 +237,14 @@ impl NewFile {
     }
 
     /// Writes whole blocks at once. Not to be mixed with [`NewFile::append`].
-    pub async fn write_blocks(&mut self, blocks: &[u8]) -> io::Result<()> {
+    pub(super) async fn write_blocks(&mut self, blocks: &[u8]) -> io::Result<()> {
         assert!(self.unwritten.is_empty() && blocks.len().is_multiple_of(BLOCK_BYTES));
         self.file.write_at(blocks, self.written).await?;
         self.written += blocks.len() as u64;
         Ok(())
     }
 
-    pub async fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(super) async fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let (fitting, rest) = bytes.split_at(bytes.len().min(WRITE_BYTES - self.unwritten.len()));
             self.unwritten.extend_from_slice(fitting);
@@ -260,7 +260,7 @@ impl NewFile {
 
     /// Like [`NewFile::append`], but also allocates disk space for buffered bytes, so that `close` cannot run out of
     /// space.
-    pub async fn append_allocated(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(super) async fn append_allocated(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.append(bytes).await?;
         // Allocate the range of the new bytes that are still in memory. If fallocate is refused, write zeros there.
         let length = bytes.len().min(self.unwritten.len());
@@ -276,7 +276,7 @@ impl NewFile {
 
     /// Writes the remaining bytes, then calls `finish` on a thread that may block. All writes have completed by then,
     /// so `finish` may sync and rename the file.
-    pub async fn close<T: Send + 'static>(
+    pub(super) async fn close<T: Send + 'static>(
         self,
         finish: impl FnOnce(Draft) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
@@ -288,14 +288,14 @@ impl NewFile {
     }
 
     /// Deletes the file. On return its space is free.
-    pub async fn discard(mut self) {
+    pub(super) async fn discard(mut self) {
         self.unwritten.clear();
         let _ = self.close(|_| Ok(())).await;
     }
 
     /// From now on its writes fail as on a full disk.
     #[cfg(test)]
-    pub async fn on_full_disk(mut self) -> NewFile {
+    pub(super) async fn on_full_disk(mut self) -> NewFile {
         let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
         self.file = BulkFile::new(&self.file.context, full, Access::Write).await;
         self
@@ -304,7 +304,7 @@ impl NewFile {
 
 /// Lets synchronous parsers read a file from an async task. The task awaits `advance`, which loads the next few
 /// megabytes. The parser then reads them from memory. A read outside that range blocks the thread.
-pub struct ReadAhead {
+pub(super) struct ReadAhead {
     file: BulkFile,
     length: u64,
     /// Consecutive parts of the file, of [`READ_BYTES`] each. Only the part at the file's end may be shorter.
@@ -314,7 +314,7 @@ pub struct ReadAhead {
 }
 
 impl ReadAhead {
-    pub async fn new(context: &TaskContext, file: File, length: u64) -> ReadAhead {
+    pub(super) async fn new(context: &TaskContext, file: File, length: u64) -> ReadAhead {
         ReadAhead { file: BulkFile::new(context, file, Access::Read).await, length, chunks: VecDeque::new(), start: 0 }
     }
 
@@ -324,7 +324,7 @@ impl ReadAhead {
 
     /// Forgets what is before `offset`, and reads what follows it. Other tasks run meanwhile. Without a `throttle`, it
     /// reads as fast as the disk can.
-    pub async fn advance(&mut self, offset: u64, throttle: Option<&ReadThrottle>) -> io::Result<()> {
+    pub(super) async fn advance(&mut self, offset: u64, throttle: Option<&ReadThrottle>) -> io::Result<()> {
         while self.start + READ_BYTES as u64 <= offset {
             self.chunks.pop_front();
             self.start += READ_BYTES as u64;
@@ -348,7 +348,7 @@ impl ReadAhead {
         Ok(())
     }
 
-    pub async fn close(self) {
+    pub(super) async fn close(self) {
         self.file.close().await;
     }
 }

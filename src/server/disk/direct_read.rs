@@ -95,7 +95,7 @@ impl Stored for DirectSegment {
 type ReadAheadThread = JoinHandle<io::Result<Vec<u8>>>;
 
 /// The reads of one start, while nothing writes the files. A thread reads each segment while the one before is replayed.
-pub struct StartReader<'a> {
+pub(crate) struct StartReader<'a> {
     dirs: &'a DataDirs,
     /// The length of the snapshot that was opened last.
     snapshot_bytes: Cell<u64>,
@@ -104,11 +104,11 @@ pub struct StartReader<'a> {
 }
 
 impl StartReader<'_> {
-    pub fn new(dirs: &DataDirs) -> StartReader<'_> {
+    pub(crate) fn new(dirs: &DataDirs) -> StartReader<'_> {
         StartReader { dirs, snapshot_bytes: Cell::new(0), next: RefCell::new(None) }
     }
 
-    pub fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
+    pub(crate) fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
         let file = File::open(self.dirs.snapshot_path(zxid))?;
         self.snapshot_bytes.set(file.metadata()?.len());
         Ok(if self.snapshot_bytes.get() < DIRECT_SNAPSHOT_BYTES_MIN {
@@ -119,7 +119,7 @@ impl StartReader<'_> {
     }
 
     /// Replaces `bytes` with the whole segment, and may start reading the following segment.
-    pub fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
+    pub(crate) fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
         let mut buffer = match self.next.take().map(|(next, reading)| (next, reading.join())) {
             // This segment was read ahead. The caller's old buffer is reused for the next one.
             Some((next, Ok(Ok(read)))) if next == segment => std::mem::replace(bytes, read),

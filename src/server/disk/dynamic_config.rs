@@ -19,18 +19,18 @@ use super::advice::error_with_advice;
 
 /// The file that a server was started with.
 #[derive(Clone)]
-pub struct ZooCfg {
+pub(crate) struct ZooCfg {
     pub path: PathBuf,
     /// The server's own line had a wildcard for its host.
     pub had_wildcard: bool,
 }
 
-pub fn key_file(zoo_cfg: &Path) -> PathBuf {
+pub(crate) fn key_file(zoo_cfg: &Path) -> PathBuf {
     beside(zoo_cfg, "key")
 }
 
 /// The membership key, if one was kept. Blocks.
-pub fn read_key(zoo_cfg: &ZooCfg) -> Option<Key> {
+pub(crate) fn read_key(zoo_cfg: &ZooCfg) -> Option<Key> {
     let path = key_file(&zoo_cfg.path);
     let key = fs::read_to_string(&path).and_then(|text| card::key_in(&text).ok_or(io::ErrorKind::InvalidData.into()));
     key.inspect_err(|error| {
@@ -47,7 +47,7 @@ pub fn read_key(zoo_cfg: &ZooCfg) -> Option<Key> {
 }
 
 /// Blocks. A member can do without its key, so a failure does not stop it.
-pub fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
+pub(crate) fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
     let (path, temporary) = (key_file(&zoo_cfg.path), beside(&zoo_cfg.path, "key.tmp"));
     let write = || {
         remove(&temporary)?;
@@ -61,7 +61,7 @@ pub fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
 
 /// Saves the active list of servers, and the pending list if there is one. Blocks. An error has advice for the
 /// operator.
-pub fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, lists: &Lists) -> io::Result<()> {
+pub(crate) fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, lists: &Lists) -> io::Result<()> {
     std::path::absolute(zoo_cfg).and_then(|zoo_cfg| write_files(&zoo_cfg, *had_wildcard, lists)).map_err(|error| {
         let text = format!(
             "the list of servers cannot be written beside {}: {} (with reconfigEnabled=true that directory must be writable)",

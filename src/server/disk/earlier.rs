@@ -21,7 +21,7 @@ impl DataDirs {
 
 /// Preserves the old files. `succession` has the old journal's range, and the new journal's first segment (`floor`).
 /// Blocks. A failure costs only history, and does not stop the synchronization.
-pub fn keep(dirs: &DataDirs, succession: Succession) {
+pub(super) fn keep(dirs: &DataDirs, succession: Succession) {
     if let Err(error) = link_all(dirs, succession) {
         let error = error_with_advice(dirs.journal_folder(), &error);
         tracing::warn!(code = "RK2106", error, "cannot keep the history from before this synchronization");

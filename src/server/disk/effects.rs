@@ -27,7 +27,7 @@ use crate::executor::wake::Wake;
 
 /// Settings for the data directories' disk.
 #[derive(Clone, Debug)]
-pub struct DiskSettings {
+pub(crate) struct DiskSettings {
     pub dirs: DataDirs,
     /// `forceSync`. If false, the kernel decides when writes are durable, and a warning at the start says so.
     pub force_sync: bool,
@@ -46,7 +46,7 @@ pub struct DiskSettings {
 const YIELD_AFTER: Duration = Duration::from_micros(250);
 
 /// The driver's access to the disk. Runs on the replication core.
-pub struct DiskPort {
+pub(crate) struct DiskPort {
     journal: JournalThread,
     background: BackgroundDisk,
     open_segment: Arc<OpenSegment>,
@@ -68,7 +68,7 @@ impl DiskPort {
     /// caller starts.
     ///
     /// Errors: a thread could not be started.
-    pub fn start(settings: DiskSettings, bulk: &mut BulkTasks, executor: &Arc<Wake>) -> io::Result<DiskPort> {
+    pub(crate) fn start(settings: DiskSettings, bulk: &mut BulkTasks, executor: &Arc<Wake>) -> io::Result<DiskPort> {
         let (activity, spare): (Arc<JournalActivity>, Arc<SpareSegment>) = Default::default();
         let reads = &settings.read_throttle;
         let packer = settings
@@ -101,7 +101,7 @@ impl DiskPort {
     }
 
     /// Hands an effect to the thread or task that carries it out.
-    pub fn submit(&mut self, effect: DiskEffect) {
+    pub(crate) fn submit(&mut self, effect: DiskEffect) {
         self.open_segment.on_effect(&effect);
         match effect {
             DiskEffect::WriteBatch(batch) => {
@@ -118,17 +118,17 @@ impl DiskPort {
     }
 
     /// Preserves the old files for `ringkeeper history`, before a synchronization replaces the journal.
-    pub fn preserve_history(&self, succession: Succession) {
+    pub(crate) fn preserve_history(&self, succession: Succession) {
         self.background.submit(BackgroundTask::PreserveHistory(succession));
     }
 
     /// Requests a measurement of the disk space, after the deletions in `order`.
-    pub fn measure(&self, order: RoomOrder) {
+    pub(crate) fn measure(&self, order: RoomOrder) {
         self.background.submit(BackgroundTask::Measure(order));
     }
 
     /// Takes the reports on disk space. `NoneForSegment` ends a segment's preparation: the disk is full.
-    pub fn take_space_reports(&mut self) -> Vec<RoomNews> {
+    pub(crate) fn take_space_reports(&mut self) -> Vec<RoomNews> {
         let mut news = Vec::new();
         self.space_reports.take(&mut news);
         self.segments_in_preparation -= news.iter().filter(|news| **news == RoomNews::NoneForSegment).count();
@@ -136,7 +136,7 @@ impl DiskPort {
     }
 
     /// Moves all news to the end of `out`.
-    pub fn take_news(&mut self, out: &mut Vec<DiskNews>) {
+    pub(crate) fn take_news(&mut self, out: &mut Vec<DiskNews>) {
         // Counts the results that finish a batch (`Landed`: it is durable) or a segment's preparation.
         let count_completions = |news: &[DiskNews]| {
             let is_completion = |news: &&DiskNews| {
@@ -164,14 +164,14 @@ impl DiskPort {
     ///
     /// The event loop calls this between two turns, but not before it sleeps. A request wakes a sleeping thread at
     /// once, whereas a thread that has yielded must wait for the scheduler.
-    pub fn end_turn(&self) {
+    pub(crate) fn end_turn(&self) {
         if self.writing_since.is_some_and(|since| since.elapsed() > YIELD_AFTER) {
             std::thread::yield_now();
         }
     }
 
     /// Whether there is news. Other threads also wake the executor for theirs.
-    pub fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.journal.has_news()
             || self.background.has_news()
             || self.snapshot_checks.has_news()
@@ -181,7 +181,7 @@ impl DiskPort {
     }
 
     /// Whether no batch is being written, no segment is being prepared, and the driver has taken all news about them.
-    pub fn journal_is_idle(&self) -> bool {
+    pub(crate) fn journal_is_idle(&self) -> bool {
         self.batches_in_flight == 0 && self.segments_in_preparation == 0
     }
 }

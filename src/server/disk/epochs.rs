@@ -32,7 +32,7 @@ pub fn read(folder: &Path) -> io::Result<Epochs> {
 }
 
 /// Like [`read`], but returns -1 for a file without a valid number. A member can repair that damage from the leader.
-pub fn read_leniently(folder: &Path) -> io::Result<Epochs> {
+pub(crate) fn read_leniently(folder: &Path) -> io::Result<Epochs> {
     read_or(folder, |_| Ok(-1))
 }
 
@@ -78,7 +78,7 @@ fn temporary_path(path: &Path) -> PathBuf {
 }
 
 /// A request to the thread. Besides the epochs, it writes the other small files of a member.
-pub enum Persist {
+pub(crate) enum Persist {
     Epoch(EpochFile, Epoch),
     /// The active and the pending list of servers, after a reconfiguration.
     Lists(ZooCfg, Box<Lists>),
@@ -87,7 +87,7 @@ pub enum Persist {
 }
 
 /// Why something is not on disk.
-pub enum NotPersisted {
+pub(crate) enum NotPersisted {
     /// The disk is full. The write is repeated from its beginning until there is space.
     DiskFull(RoomNews),
     Failed(PersistError),
@@ -95,7 +95,7 @@ pub enum NotPersisted {
 
 /// A write has failed for good.
 #[derive(Debug, thiserror::Error)]
-pub enum PersistError {
+pub(crate) enum PersistError {
     #[error("cannot write {path}: {}", error_with_advice(.path, .error))]
     Epoch { path: PathBuf, error: io::Error },
     /// The error names the file.
@@ -104,10 +104,10 @@ pub enum PersistError {
 }
 
 /// Writes in the order of the requests, and reports each write that is on disk.
-pub type EpochWriter = Helper<Persist, Result<PeerNews<'static>, NotPersisted>>;
+pub(crate) type EpochWriter = Helper<Persist, Result<PeerNews<'static>, NotPersisted>>;
 
 /// Starts the thread; see [`Helper::start`]. `folder`: the directory of the snapshots.
-pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
+pub(crate) fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
     Helper::start("epochs", executor, move |requests, replies| {
         // `disk_full_report` names the kind of file. Each attempt that finds the disk full sends it to the replica.
         let retry_while_disk_full = |disk_full_report: RoomNews, write: &dyn Fn() -> io::Result<()>| loop {

@@ -19,7 +19,7 @@ use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use super::advice::error_with_advice;
 use super::files::DataDirs;
 
-pub const FILE: &str = "identity";
+pub(crate) const FILE: &str = "identity";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Label {
@@ -126,7 +126,7 @@ impl DataDirs {
 }
 
 /// Reads the label before a standalone server reads its data. Errors: the data is not for such a server.
-pub fn read_for_standalone(dirs: &DataDirs) -> Result<Option<Label>, IdentityError> {
+pub(crate) fn read_for_standalone(dirs: &DataDirs) -> Result<Option<Label>, IdentityError> {
     let label = dirs.label()?;
     refuse_a_members_data(dirs, label.as_ref())?;
     Ok(label)
@@ -134,7 +134,7 @@ pub fn read_for_standalone(dirs: &DataDirs) -> Result<Option<Label>, IdentityErr
 
 /// Writes the label after the server has loaded its data, and gives the replica its identity. Fails if the data's list
 /// of servers shares no server with the configuration.
-pub fn adopt(dirs: &DataDirs, previous_label: Option<Label>, booted: &mut Booted) -> Result<(), IdentityError> {
+pub(crate) fn adopt(dirs: &DataDirs, previous_label: Option<Label>, booted: &mut Booted) -> Result<(), IdentityError> {
     let mut label = label_for(&booted.replica, previous_label)?;
     let mut written = Ok(());
     if let Some(why) = &booted.damaged {

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
 /// A task's waker that also ends the sleep of its thread.
-pub struct IdleWaker {
+pub(super) struct IdleWaker {
     is_idle: AtomicBool,
     /// The thread is parked, and [`IdleWaker::take_newly_parked`] has not reported that yet.
     is_newly_parked: AtomicBool,
@@ -33,7 +33,7 @@ impl Wake for IdleWaker {
 
 impl IdleWaker {
     /// Call this on the executor.
-    pub fn new(task: Waker, main: Waker) -> Arc<IdleWaker> {
+    pub(super) fn new(task: Waker, main: Waker) -> Arc<IdleWaker> {
         Arc::new(IdleWaker {
             is_idle: AtomicBool::new(false),
             is_newly_parked: AtomicBool::new(false),
@@ -44,7 +44,7 @@ impl IdleWaker {
     }
 
     /// Awaits `next_request`, and marks the task as idle meanwhile.
-    pub async fn idle<T>(self: &Arc<Self>, next_request: impl Future<Output = T>) -> T {
+    pub(super) async fn idle<T>(self: &Arc<Self>, next_request: impl Future<Output = T>) -> T {
         let (mut next_request, waker) = (pin!(next_request), Waker::from(self.clone()));
         future::poll_fn(|_| {
             self.is_idle.store(true, SeqCst);
@@ -61,13 +61,13 @@ impl IdleWaker {
 
     /// For the periodic thread: whether to skip this wakeup and take a long pause. True once each time the disk thread
     /// parks.
-    pub fn take_newly_parked(&self) -> bool {
+    pub(super) fn take_newly_parked(&self) -> bool {
         self.is_newly_parked.swap(false, SeqCst)
     }
 
     /// For the main task: blocks the thread while all `tasks` are idle, until one of them or `self` is woken.
     /// Returns true if the periodic thread began its long pause meanwhile. The caller must then interrupt that pause.
-    pub fn park_while_idle<'a>(&'a self, tasks: impl Iterator<Item = &'a IdleWaker> + Clone) -> bool {
+    pub(super) fn park_while_idle<'a>(&'a self, tasks: impl Iterator<Item = &'a IdleWaker> + Clone) -> bool {
         self.is_newly_parked.store(true, SeqCst);
         self.is_idle.store(true, SeqCst);
         while tasks.clone().chain([self]).all(|idle_waker| idle_waker.is_idle.load(SeqCst)) {

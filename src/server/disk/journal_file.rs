@@ -31,7 +31,7 @@ pub struct JournalFile {
 /// A block with the alignment that O_DIRECT needs.
 #[derive(FromBytes, IntoBytes, Immutable)]
 #[repr(C, align(4096))]
-pub struct Block([u8; limits::BLOCK_BYTES]);
+pub(crate) struct Block([u8; limits::BLOCK_BYTES]);
 
 /// Whether the warning about the page cache has been logged.
 static WARNED_BUFFERED: AtomicBool = AtomicBool::new(false);
@@ -142,7 +142,7 @@ fn open_buffered(path: &Path, why: io::Error) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open(path)
 }
 
-pub fn refuses_direct_io(error: &io::Error) -> bool {
+pub(crate) fn refuses_direct_io(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 

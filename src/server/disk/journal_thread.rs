@@ -32,7 +32,7 @@ use crate::executor::pinning::pin;
 use crate::executor::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after all queued batches.
-pub struct JournalThread {
+pub(crate) struct JournalThread {
     shared: Arc<Shared>,
 }
 
@@ -63,7 +63,7 @@ impl JournalThread {
     /// Starts the thread. `executor` is woken when there is news.
     ///
     /// Errors: the thread could not be started.
-    pub fn start(
+    pub(crate) fn start(
         settings: DiskSettings,
         activity: Arc<JournalActivity>,
         packer: Option<UnboundedSender<SegmentId>>,
@@ -83,16 +83,16 @@ impl JournalThread {
     }
 
     /// Queues a batch behind those before it.
-    pub fn write(&self, batch: Batch) {
+    pub(crate) fn write(&self, batch: Batch) {
         self.shared.batches.push(batch);
     }
 
-    pub fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.shared.results.has_pending()
     }
 
     /// Moves all news to the end of `out`.
-    pub fn take_news(&self, out: &mut Vec<DiskNews>) {
+    pub(crate) fn take_news(&self, out: &mut Vec<DiskNews>) {
         self.shared.results.take(out);
     }
 }

@@ -32,7 +32,7 @@ const NO_SEGMENT: u64 = u64::MAX;
 
 /// The segment that is being written.
 #[derive(Debug, Default)]
-pub struct OpenSegment {
+pub(crate) struct OpenSegment {
     /// The segment of the last batch, or `NO_SEGMENT` if the replica has since discarded it. Atomic, because an
     /// executor sets it and must not block.
     current: AtomicU64,
@@ -49,7 +49,7 @@ struct Opened {
 impl OpenSegment {
     /// Tracks the server's own disk requests, so that its own deletion of a segment is not taken for a loss. Call it
     /// before the request is carried out.
-    pub fn on_effect(&self, effect: &DiskEffect) {
+    pub(crate) fn on_effect(&self, effect: &DiskEffect) {
         match effect {
             DiskEffect::WriteBatch(batch) => self.current.store(batch.segment.0, SeqCst),
             DiskEffect::DeleteSegment(old)
@@ -62,7 +62,7 @@ impl OpenSegment {
     }
 
     /// The journal's thread has opened a segment. Without a descriptor to spare, only the directories are monitored.
-    pub fn on_opened(&self, segment: SegmentId, file: &File) {
+    pub(crate) fn on_opened(&self, segment: SegmentId, file: &File) {
         let opened = file.try_clone().and_then(|file| Ok(Opened { segment, bytes: file.metadata()?.len(), file }));
         *self.opened.lock().unwrap_or_else(PoisonError::into_inner) = opened.ok().map(Arc::new);
     }
@@ -93,7 +93,7 @@ fn name_change(opened: &File, path: &Path) -> Option<String> {
 }
 
 /// The directories as they were when the server locked them.
-pub struct LossMonitor {
+pub(crate) struct LossMonitor {
     dirs: DataDirs,
     open_dirs: [File; 2],
     open_segment: Arc<OpenSegment>,
@@ -103,7 +103,7 @@ pub struct LossMonitor {
 type PeriodicTask = Box<dyn FnMut() + Send>;
 
 /// The handle of the thread.
-pub struct MonitorHandle {
+pub(crate) struct MonitorHandle {
     /// The thread ends when this sender is dropped.
     task_sender: mpsc::Sender<PeriodicTask>,
     /// Disconnects when the thread has ended.
@@ -111,16 +111,16 @@ pub struct MonitorHandle {
 }
 
 impl LossMonitor {
-    pub fn new(dirs: &DataDirs) -> io::Result<LossMonitor> {
+    pub(crate) fn new(dirs: &DataDirs) -> io::Result<LossMonitor> {
         let open_dirs = [File::open(dirs.snapshot_folder())?, File::open(dirs.journal_folder())?];
         Ok(LossMonitor { dirs: dirs.clone(), open_dirs, open_segment: Arc::default() })
     }
 
-    pub fn open_segment(&self) -> Arc<OpenSegment> {
+    pub(crate) fn open_segment(&self) -> Arc<OpenSegment> {
         self.open_segment.clone()
     }
 
-    pub fn start(self, stop: Arc<Stop>) -> io::Result<MonitorHandle> {
+    pub(crate) fn start(self, stop: Arc<Stop>) -> io::Result<MonitorHandle> {
         let ((task_sender, task_receiver), (has_ended, ended)) = (mpsc::channel(), mpsc::channel());
         std::thread::Builder::new().name("data-watch".into()).spawn(move || {
             let _until_the_end = has_ended;
@@ -163,12 +163,12 @@ impl LossMonitor {
 impl MonitorHandle {
     /// Has the thread run `task` now and after each check. A blocked task delays the checks, so it may block only on
     /// the data directories' disks.
-    pub fn add_periodic_task(&self, task: PeriodicTask) {
+    pub(crate) fn add_periodic_task(&self, task: PeriodicTask) {
         let _ = self.task_sender.send(task);
     }
 
     /// Checks once more: the server may have ended because of the loss, or right after it.
-    pub fn finish(self) {
+    pub(crate) fn finish(self) {
         drop(self.task_sender);
         let _ = self.ended.recv_timeout(FINISH_TIMEOUT);
     }
@@ -202,7 +202,7 @@ fn write_loss_flag(folder: &Path, why: &str) {
 }
 
 /// The flag files that earlier processes have left for these directories.
-pub fn loss_flags(dirs: &DataDirs) -> Vec<PathBuf> {
+pub(crate) fn loss_flags(dirs: &DataDirs) -> Vec<PathBuf> {
     let mut loss_flags = [loss_flag_paths(dirs.snapshot_folder()), loss_flag_paths(dirs.journal_folder())].concat();
     loss_flags.retain(|flag| flag.is_file());
     loss_flags.sort();
@@ -210,7 +210,7 @@ pub fn loss_flags(dirs: &DataDirs) -> Vec<PathBuf> {
     loss_flags
 }
 
-pub fn remove_loss_flag(flag: &Path) {
+pub(crate) fn remove_loss_flag(flag: &Path) {
     // If it stays, the next start warns again.
     let _ = fs::remove_file(flag);
 }

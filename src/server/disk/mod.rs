@@ -23,34 +23,34 @@
 //!
 //! The replica decides what batches and snapshots contain, and when they are written.
 
-pub mod advice;
-pub mod audit_log;
+pub(crate) mod advice;
+pub(crate) mod audit_log;
 mod background;
-pub mod bulk;
+pub(crate) mod bulk;
 mod bulk_file;
-pub mod direct_read;
-pub mod dynamic_config;
+pub(crate) mod direct_read;
+pub(crate) mod dynamic_config;
 mod earlier;
-pub mod effects;
-pub mod epochs;
-pub mod files;
-pub mod identity;
+pub(crate) mod effects;
+pub(crate) mod epochs;
+pub(crate) mod files;
+pub(crate) mod identity;
 mod idle;
-pub mod journal_file;
+pub(crate) mod journal_file;
 #[allow(unsafe_code)]
-pub mod journal_thread;
-pub mod loss_monitor;
+pub(crate) mod journal_thread;
+pub(crate) mod loss_monitor;
 mod new_segment;
-pub mod packer;
-pub mod progress;
-pub mod read_throttle;
-pub mod room;
-pub mod segment_file;
-pub mod set_aside;
+pub(crate) mod packer;
+pub(crate) mod progress;
+pub(crate) mod read_throttle;
+pub(crate) mod room;
+pub(crate) mod segment_file;
+pub(crate) mod set_aside;
 mod snapshot_check;
 mod snapshot_load;
 #[allow(unsafe_code)]
 mod spare;
-pub mod stretches;
+pub(crate) mod stretches;
 mod write_throttle;
-pub mod writer_log;
+pub(crate) mod writer_log;

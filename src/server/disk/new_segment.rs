@@ -25,7 +25,7 @@ const FILL_CHUNK_BYTES: usize = 256 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Clone)]
-pub struct NewSegment {
+pub(super) struct NewSegment {
     pub segment: SegmentId,
     pub path: PathBuf,
     /// Whole blocks.
@@ -41,7 +41,7 @@ impl NewSegment {
     ///
     /// A reused file need not be cleared: its old batches carry a lower segment number, so the journal ignores them. A
     /// new file is filled at a speed that depends on the journal's `activity`.
-    pub async fn prepare(
+    pub(super) async fn prepare(
         self,
         context: &TaskContext,
         spare: &Arc<SpareSegment>,

@@ -38,14 +38,14 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 ///
 /// - The packer renames its file into place just after the segment was deleted, so the segment reappears.
 /// - The packer replaces a file that another thread has just checked for reuse, so the short packed file is reused.
-pub fn lock_segment_names() -> MutexGuard<'static, ()> {
+pub(crate) fn lock_segment_names() -> MutexGuard<'static, ()> {
     static NAMES: Mutex<()> = Mutex::new(());
     NAMES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Adds the task to `bulk`. Send it a segment's id once that segment's first batch is durable, because all earlier
 /// segments are then closed. The task stops when the sender is dropped.
-pub fn add(
+pub(crate) fn add(
     bulk: &mut BulkTasks,
     dirs: DataDirs,
     activity: Arc<JournalActivity>,
@@ -262,7 +262,7 @@ impl Packer {
 }
 
 /// Whether the packer is replacing this closed segment, or is going to. The call blocks.
-pub fn is_to_be_packed(dirs: &DataDirs, segment: SegmentId) -> bool {
+pub(crate) fn is_to_be_packed(dirs: &DataDirs, segment: SegmentId) -> bool {
     matches!(begin(dirs, segment), Ok(Ok(_)))
 }
 

@@ -103,19 +103,19 @@ impl DataDirs {
 }
 
 /// The progress file in one directory, for a running server.
-pub struct ProgressFile {
+pub(crate) struct ProgressFile {
     path: PathBuf,
     /// Set after the first write. The file's length then stays the same, so it is overwritten in place.
     open: Option<File>,
 }
 
 impl ProgressFile {
-    pub fn new(folder: &Path) -> ProgressFile {
+    pub(crate) fn new(folder: &Path) -> ProgressFile {
         ProgressFile { path: folder.join(PROGRESS_FILE), open: None }
     }
 
     /// Only the first write is durable at once.
-    pub fn write(&mut self, dirs: &DataDirs, progress: &JournalProgress) -> io::Result<()> {
+    pub(crate) fn write(&mut self, dirs: &DataDirs, progress: &JournalProgress) -> io::Result<()> {
         if progress.segment == SegmentId(0) {
             // Segment 0 has no file. Write no progress file, because release 0.1 would report that file as missing.
             return Ok(());
@@ -130,7 +130,7 @@ impl ProgressFile {
         Ok(())
     }
 
-    pub fn sync(&self) -> io::Result<()> {
+    pub(crate) fn sync(&self) -> io::Result<()> {
         self.open.as_ref().map_or(Ok(()), |file| file.sync_data())
     }
 }
@@ -197,7 +197,7 @@ struct PendingWork {
 }
 
 /// The replication executor's handle of the thread that writes the progress files.
-pub struct ProgressWriter {
+pub(crate) struct ProgressWriter {
     submitted: Ledger,
     pending: Arc<Mutex<PendingWork>>,
     pub rewound: Arc<News<Rewound>>,
@@ -207,7 +207,7 @@ pub struct ProgressWriter {
 
 impl ProgressWriter {
     /// Errors: the thread could not be started.
-    pub fn start(settings: DiskSettings, executor: Arc<Wake>) -> io::Result<ProgressWriter> {
+    pub(crate) fn start(settings: DiskSettings, executor: Arc<Wake>) -> io::Result<ProgressWriter> {
         let (pending, rewound) = (Arc::new(Mutex::new(PendingWork::default())), Arc::new(News::new(executor)));
         let ((wake_sender, wakeups), (ends, ended)) = (mpsc::sync_channel(1), mpsc::channel());
         let (thread_pending, rewind_results) = (pending.clone(), rewound.clone());
@@ -225,7 +225,7 @@ impl ProgressWriter {
 
     /// Hands `contents` to the thread if it has changed. A ledger without progress keeps the previous progress.
     #[inline]
-    pub fn update(&mut self, contents: Ledger) {
+    pub(crate) fn update(&mut self, contents: Ledger) {
         let contents = Ledger { progress: contents.progress.or(self.submitted.progress), ..contents };
         if contents != self.submitted {
             self.submitted = contents;
@@ -235,7 +235,7 @@ impl ProgressWriter {
         }
     }
 
-    pub fn rewind(&mut self, order: RewindOrder) {
+    pub(crate) fn rewind(&mut self, order: RewindOrder) {
         self.submitted.progress = Some(order.progress);
         *self.pending.lock().unwrap_or_else(PoisonError::into_inner) =
             PendingWork { contents: self.submitted, rewind: Some(order) };
@@ -243,7 +243,7 @@ impl ProgressWriter {
     }
 
     #[inline]
-    pub fn take_rewound(&self) -> Option<Rewound> {
+    pub(crate) fn take_rewound(&self) -> Option<Rewound> {
         let mut rewind_results = self.rewound.has_pending().then(Vec::new)?;
         self.rewound.take(&mut rewind_results);
         rewind_results.pop()

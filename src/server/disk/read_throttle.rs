@@ -16,40 +16,40 @@ use std::time::{Duration, Instant};
 use ringkeeper_state::journal::packed::Stored;
 
 /// The longest read. A disk of 125 MB/s needs 2 ms for it.
-pub const READ_BYTES: usize = 256 << 10;
+pub(crate) const READ_BYTES: usize = 256 << 10;
 
 /// After a read, readers pause for `PAUSE_FACTOR` times its duration, but at most `PAUSE_MAX`. A pause below
 /// `PAUSE_MIN` is too short for a timer, and is added to the next pause.
-pub const PAUSE_FACTOR: u32 = 3;
-pub const PAUSE_MAX: Duration = Duration::from_millis(100);
+pub(crate) const PAUSE_FACTOR: u32 = 3;
+pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(100);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Shared by all background readers of a server.
 #[derive(Debug, Default)]
-pub struct ReadThrottle {
+pub(crate) struct ReadThrottle {
     paused_until: Mutex<Option<Instant>>,
     is_space_low: AtomicBool,
 }
 
 impl ReadThrottle {
     /// How long a reader must sleep before its next read.
-    pub fn required_pause(&self, now: Instant) -> Option<Duration> {
+    pub(crate) fn required_pause(&self, now: Instant) -> Option<Duration> {
         Some(self.lock().as_ref()?.saturating_duration_since(now)).filter(|pause| *pause >= PAUSE_MIN)
     }
 
     /// A read has ended `now`. The pauses of different readers add up.
-    pub fn on_read(&self, began: Instant, now: Instant) {
+    pub(crate) fn on_read(&self, began: Instant, now: Instant) {
         let mut until = self.lock();
         let from = until.map_or(now, |until| until.max(now));
         *until = Some((from + (now - began) * PAUSE_FACTOR).min(now + PAUSE_MAX));
     }
 
     /// While disk space is low, a new snapshot is verified at full speed, because the purge of old files waits for it.
-    pub fn is_space_low(&self) -> bool {
+    pub(crate) fn is_space_low(&self) -> bool {
         self.is_space_low.load(Relaxed)
     }
 
-    pub fn set_space_low(&self, is_low: bool) {
+    pub(crate) fn set_space_low(&self, is_low: bool) {
         self.is_space_low.store(is_low, Relaxed);
     }
 
@@ -59,7 +59,7 @@ impl ReadThrottle {
 }
 
 /// A file that is read through the page cache at the throttle's pace. Its reads block.
-pub struct ThrottledFile<'a, F> {
+pub(crate) struct ThrottledFile<'a, F> {
     file: F,
     throttle: &'a ReadThrottle,
     /// After this time, reads are no longer throttled.
@@ -67,7 +67,7 @@ pub struct ThrottledFile<'a, F> {
 }
 
 impl<'a, F: Borrow<File>> ThrottledFile<'a, F> {
-    pub fn new(file: F, throttle: &'a ReadThrottle, deadline: Option<Instant>) -> ThrottledFile<'a, F> {
+    pub(crate) fn new(file: F, throttle: &'a ReadThrottle, deadline: Option<Instant>) -> ThrottledFile<'a, F> {
         // Otherwise the kernel would read ahead during the pauses.
         let _ = rustix::fs::fadvise(file.borrow(), 0, None, rustix::fs::Advice::Random);
         ThrottledFile { file, throttle, deadline }

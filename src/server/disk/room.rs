@@ -14,7 +14,7 @@ use super::files::DataDirs;
 use super::set_aside::SetAside;
 
 /// The pause before retrying a write that failed for lack of space.
-pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The directories are listed again after this time, even if this thread has changed nothing in them.
 const LISTING_AGE_MAX: Duration = Duration::from_secs(5);
@@ -23,27 +23,27 @@ const LISTING_AGE_MAX: Duration = Duration::from_secs(5);
 const UNLIMITED: u64 = 1 << 60;
 
 /// Whether the disk or the quota is full, so that the operation may succeed after files are deleted.
-pub fn is_out_of_space(error: &io::Error) -> bool {
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-pub struct SpaceMeter {
+pub(crate) struct SpaceMeter {
     dirs: DataDirs,
     /// The cached sizes of the server's files, and when they were measured. Free space is not cached.
     cached_usage: Option<(Room, Instant)>,
 }
 
 impl SpaceMeter {
-    pub fn new(dirs: DataDirs) -> SpaceMeter {
+    pub(crate) fn new(dirs: DataDirs) -> SpaceMeter {
         SpaceMeter { dirs, cached_usage: None }
     }
 
-    pub fn on_files_changed(&mut self) {
+    pub(crate) fn on_files_changed(&mut self) {
         self.cached_usage = None;
     }
 
     /// Deletes the data that `order` names, then measures the space. Blocks.
-    pub fn carry_out(&mut self, order: RoomOrder) -> Room {
+    pub(crate) fn carry_out(&mut self, order: RoomOrder) -> Room {
         if order.drops_earlier {
             self.drop_earlier_files();
             self.on_files_changed();

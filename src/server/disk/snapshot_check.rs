@@ -24,7 +24,7 @@ use crate::executor::wake::Wake;
 const WORK_MIN: Duration = Duration::from_millis(1);
 
 /// Adds the task. For each zxid it reports whether the snapshot is intact, or `None` if the file cannot be read.
-pub fn add(
+pub(super) fn add(
     bulk: &mut BulkTasks,
     dirs: DataDirs,
     throttle: Arc<ReadThrottle>,

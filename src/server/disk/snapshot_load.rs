@@ -13,7 +13,7 @@ const THREADS_MAX: usize = 3;
 const CHUNKS_PER_THREAD_MAX: usize = 4;
 
 /// Allocates space for `extra_znodes` beyond those in the file.
-pub fn on_all_cores(file: impl Read, rules: TreeRules, extra_znodes: usize) -> Result<Loaded, SnapshotError> {
+pub(super) fn on_all_cores(file: impl Read, rules: TreeRules, extra_znodes: usize) -> Result<Loaded, SnapshotError> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     on_threads(file, rules, extra_znodes, if cores > 1 { cores.min(THREADS_MAX) } else { 0 })
 }

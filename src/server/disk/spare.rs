@@ -17,14 +17,14 @@ const FREE_SEGMENTS_MIN: u64 = 16;
 const F_SETSIG: i32 = 10;
 
 /// The file of a closed segment under a second, temporary name. Dropping it deletes that name, and blocks.
-pub struct RetiredFile {
+pub(crate) struct RetiredFile {
     segment: SegmentId,
     path: PathBuf,
     bytes: u64,
 }
 
 impl RetiredFile {
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
@@ -57,12 +57,12 @@ impl Drop for RetiredFile {
 /// Passes at most one file from the packer to the task that prepares segments. Calls may block, but never under the
 /// lock.
 #[derive(Default)]
-pub struct SpareSegment(Mutex<Option<RetiredFile>>);
+pub(crate) struct SpareSegment(Mutex<Option<RetiredFile>>);
 
 impl SpareSegment {
     /// Hard-links the file of `segment` before it is replaced. Returns `None` if there is a spare already, space is
     /// low, or linking fails.
-    pub fn link_for_reuse(&self, segment: SegmentId, file: &Path, bytes: u64) -> Option<RetiredFile> {
+    pub(crate) fn link_for_reuse(&self, segment: SegmentId, file: &Path, bytes: u64) -> Option<RetiredFile> {
         if self.slot().is_some() {
             return None;
         }
@@ -73,19 +73,19 @@ impl SpareSegment {
 
     /// Makes the file available for reuse. The packed file's rename must be durable, or a crash could restore this file
     /// as the segment.
-    pub fn keep(&self, retired: RetiredFile) {
+    pub(crate) fn keep(&self, retired: RetiredFile) {
         let replaced = self.slot().replace(retired);
         drop(replaced);
     }
 
     /// Takes the spare if it can be reused for `segment`. Otherwise deletes the spare.
-    pub fn take_for(&self, segment: SegmentId, bytes: u64) -> Option<RetiredFile> {
+    pub(crate) fn take_for(&self, segment: SegmentId, bytes: u64) -> Option<RetiredFile> {
         let retired = self.slot().take()?;
         // The journal recognizes leftover batches by their lower segment number.
         (retired.segment < segment && retired.bytes == bytes && retired.is_unused()).then_some(retired)
     }
 
-    pub fn delete_if_space_is_low(&self) {
+    pub(crate) fn delete_if_space_is_low(&self) {
         let retired = self.slot().take();
         retired.filter(RetiredFile::has_free_space).into_iter().for_each(|retired| self.keep(retired));
     }
@@ -98,7 +98,7 @@ impl SpareSegment {
 #[cfg(test)]
 impl SpareSegment {
     /// With this file, as if packing had freed it.
-    pub fn of(segment: SegmentId, path: &Path) -> SpareSegment {
+    pub(crate) fn of(segment: SegmentId, path: &Path) -> SpareSegment {
         SpareSegment(Mutex::new(Some(RetiredFile {
             segment,
             path: path.into(),

@@ -24,9 +24,9 @@ use super::files::DataDirs;
 use crate::executor::helper::News;
 use crate::executor::wake::Wake;
 
-pub type JournalReader = TaskHandle<StretchEffect, StretchNews>;
+pub(crate) type JournalReader = TaskHandle<StretchEffect, StretchNews>;
 
-pub fn add(bulk: &mut BulkTasks, dirs: DataDirs, executor: Arc<Wake>) -> JournalReader {
+pub(crate) fn add(bulk: &mut BulkTasks, dirs: DataDirs, executor: Arc<Wake>) -> JournalReader {
     bulk.serve(Job::JournalRead, executor, async move |context, requests, replies| {
         serve_requests(&context, &dirs, requests, &replies).await
     })

@@ -24,25 +24,25 @@ const TAKE_GAP_AFTER: Duration = Duration::from_millis(10);
 
 /// The activity of the journal.
 #[derive(Default)]
-pub struct JournalActivity {
+pub(crate) struct JournalActivity {
     in_flight: AtomicBool,
     written_bytes: AtomicU64,
 }
 
 impl JournalActivity {
     /// A batch is on its way to the disk.
-    pub fn on_write(&self) {
+    pub(crate) fn on_write(&self) {
         self.in_flight.store(true, Relaxed);
     }
 
-    pub fn on_written(&self, bytes: usize) {
+    pub(crate) fn on_written(&self, bytes: usize) {
         self.written_bytes.fetch_add(bytes as u64, Relaxed);
         self.in_flight.store(false, Relaxed);
     }
 }
 
 /// Throttles the filling or the packing of one segment.
-pub struct WriteThrottle<'a> {
+pub(super) struct WriteThrottle<'a> {
     activity: &'a JournalActivity,
     journal_bytes_at_start: u64,
     journal_bytes_seen: u64,
@@ -50,7 +50,7 @@ pub struct WriteThrottle<'a> {
 }
 
 impl WriteThrottle<'_> {
-    pub fn begin(activity: &JournalActivity) -> WriteThrottle<'_> {
+    pub(super) fn begin(activity: &JournalActivity) -> WriteThrottle<'_> {
         let journal_bytes_at_start = activity.written_bytes.load(Relaxed);
         WriteThrottle {
             activity,
@@ -62,7 +62,7 @@ impl WriteThrottle<'_> {
 
     /// Waits until the next slice may be written. `interval` is the time between two checks of the journal, each of
     /// which costs a thread switch.
-    pub async fn wait_for_journal(&mut self, context: &TaskContext, done_bytes: u64, interval: Duration) {
+    pub(super) async fn wait_for_journal(&mut self, context: &TaskContext, done_bytes: u64, interval: Duration) {
         let waiting_since = Instant::now();
         while self.must_wait(done_bytes, waiting_since, Instant::now()) {
             context.sleep(interval).await;

@@ -62,7 +62,7 @@ impl Retention {
 }
 
 #[derive(Default)]
-pub struct WriterLog {
+pub(crate) struct WriterLog {
     queue: Mutex<Queue>,
     changed: Condvar,
 }
@@ -81,7 +81,11 @@ struct Queue {
 
 /// Lets the replica make notes, and starts their thread. The replica makes notes even while the history is off here,
 /// because other members may want them, and SIGHUP may turn the history on.
-pub fn start(replica: &mut impl ReplicaMachine, dirs: &DataDirs, history: HistoryBounds) -> io::Result<Arc<WriterLog>> {
+pub(crate) fn start(
+    replica: &mut impl ReplicaMachine,
+    dirs: &DataDirs,
+    history: HistoryBounds,
+) -> io::Result<Arc<WriterLog>> {
     replica.note_writers(clock::now());
     WriterLog::start(dirs.snapshot_folder().join("history"), replica.last_logged(), move || Retention::of(&history))
 }
@@ -101,7 +105,7 @@ impl WriterLog {
 
     /// Takes new notes from the replica. While the thread is behind or paused, the replica keeps a limited number.
     /// `take` gets `true` if it must return the current chain from its beginning.
-    pub fn on_tick(&self, is_short_of_space: bool, take: impl FnOnce(bool) -> Option<Unsaved>) {
+    pub(crate) fn on_tick(&self, is_short_of_space: bool, take: impl FnOnce(bool) -> Option<Unsaved>) {
         let mut queue = self.lock();
         queue.is_short_of_space = is_short_of_space;
         if queue.waiting.is_empty()
@@ -115,14 +119,14 @@ impl WriterLog {
     }
 
     /// Takes the last notes of a server that stops.
-    pub fn on_stop(&self, take: impl FnOnce(bool) -> Option<Unsaved>) {
+    pub(crate) fn on_stop(&self, take: impl FnOnce(bool) -> Option<Unsaved>) {
         let mut queue = self.lock();
         let unsaved = take(queue.needs_whole_chain);
         queue.waiting.extend(unsaved);
     }
 
     /// Returns when the last notes are written, if that does not take long.
-    pub fn finish(&self) {
+    pub(crate) fn finish(&self) {
         self.lock().is_ending = true;
         self.changed.notify_all();
         let _ = self.changed.wait_timeout_while(self.lock(), FLUSH_TIMEOUT, |queue| !queue.has_ended);

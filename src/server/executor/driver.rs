@@ -50,7 +50,7 @@ use crate::peers::{self, Peers};
 use crate::start::host::Board;
 
 /// A shard, with its sockets and its mail.
-pub struct ShardSide<S> {
+pub(crate) struct ShardSide<S> {
     pub machine: S,
     /// Closures that the control (HTTP) thread wants to run on the shard.
     pub calls: MachineCalls<S, shard::Effects>,
@@ -85,7 +85,7 @@ impl<S: ShardMachine> ShardSide<S> {
 }
 
 /// The replica, with its mail, its disk and its connections to other members.
-pub struct ReplicaSide<R> {
+pub(crate) struct ReplicaSide<R> {
     pub machine: R,
     pub calls: MachineCalls<R, replica::Effects>,
     /// One mailbox for each shard on another executor.
@@ -116,7 +116,7 @@ impl<R: ReplicaMachine> ReplicaSide<R> {
 }
 
 /// The event loop, with the state machines that this thread hosts.
-pub struct Driver<S, R> {
+pub(crate) struct Driver<S, R> {
     shard: Option<ShardSide<S>>,
     replica: Option<ReplicaSide<R>>,
     wake: Arc<Wake>,
@@ -186,7 +186,7 @@ const TICK_MS: u64 =
 
 impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     /// `spin_micros`: how long the driver polls for news before it sleeps; 0 if it shares its CPU.
-    pub fn new(
+    pub(crate) fn new(
         shard: Option<ShardSide<S>>,
         mut replica: Option<ReplicaSide<R>>,
         wake: Arc<Wake>,
@@ -238,7 +238,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     }
 
     /// Runs turns until the server stops. The `initial_effects` are the replica's.
-    pub fn run(mut self, initial_effects: replica::Effects, mut meter: Meter) {
+    pub(crate) fn run(mut self, initial_effects: replica::Effects, mut meter: Meter) {
         self.replica_out = initial_effects;
         self.carry_out_replica(clock::now());
         self.shard.iter_mut().for_each(|shard| shard.machine.sample_requests());
@@ -687,7 +687,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
 }
 
 /// The mail from the replica to all shards. It reaches all of them at the same moment.
-pub struct ShardMail {
+pub(crate) struct ShardMail {
     /// By the number of the shard.
     routes: Vec<Route<ToShard>>,
     /// Mail for the shard on this executor. It waits until the others can get theirs.
@@ -695,12 +695,12 @@ pub struct ShardMail {
 }
 
 impl ShardMail {
-    pub fn new(routes: Vec<Route<ToShard>>) -> ShardMail {
+    pub(crate) fn new(routes: Vec<Route<ToShard>>) -> ShardMail {
         ShardMail { routes, local: Vec::new() }
     }
 
     /// Adds mail that [`ShardMail::deliver`] will deliver.
-    pub fn push(&mut self, to: ShardId, mail: ToShard) {
+    pub(crate) fn push(&mut self, to: ShardId, mail: ToShard) {
         match &mut self.routes[usize::from(to.0)] {
             Route::Local => self.local.push(mail),
             Route::Remote(outbox) => match deferrable_change_count(&mail, to) {
@@ -712,7 +712,7 @@ impl ShardMail {
 
     /// Delivers all mail, or none while the mailbox of one shard has no space. Mail for the shard on this executor goes
     /// to `local`. Returns the number of messages to the others.
-    pub fn deliver(&mut self, local: &mut Vec<ToShard>) -> usize {
+    pub(crate) fn deliver(&mut self, local: &mut Vec<ToShard>) -> usize {
         if self.backlog() == 0 {
             local.append(&mut self.local);
             return 0;
@@ -728,7 +728,7 @@ impl ShardMail {
     }
 
     /// The highest number of messages that wait for space in a shard's mailbox. While it is not 0, no shard gets mail.
-    pub fn backlog(&self) -> usize {
+    pub(crate) fn backlog(&self) -> usize {
         let waiting = |route: &Route<ToShard>| if let Route::Remote(outbox) = route { outbox.backlog() } else { 0 };
         self.routes.iter().map(waiting).max().unwrap_or(0)
     }

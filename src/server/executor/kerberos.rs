@@ -18,15 +18,15 @@ use crate::clients::waiting_room::FairQueue;
 use crate::peers::MemberTickets;
 
 /// The thread for one side of logins. `Key` names a connection.
-pub type Logins<Key> = Helper<(Key, TicketOrder), (Key, TicketNews)>;
+pub(crate) type Logins<Key> = Helper<(Key, TicketOrder), (Key, TicketNews)>;
 
 /// Whether a thread accepts logins or logs in to other members, with the credentials for that.
-pub enum Side {
+pub(crate) enum Side {
     Accepts(Arc<Acceptor>),
     Initiates(Arc<MemberTickets>),
 }
 
-pub fn start<Key: Ord + Copy + Send + 'static>(side: Side, executor: Arc<Wake>) -> io::Result<Logins<Key>> {
+pub(crate) fn start<Key: Ord + Copy + Send + 'static>(side: Side, executor: Arc<Wake>) -> io::Result<Logins<Key>> {
     Helper::start("logins", executor, move |orders, results| work(&side, &orders, &results))
 }
 

@@ -411,25 +411,25 @@ impl ReplicaMachine for replica::Replica {
 }
 
 /// The executor's end of the control thread's calls. A turn without calls pays one load of a flag.
-pub struct MachineCalls<M, E>(Arc<News<MachineCall<M, E>>>);
+pub(crate) struct MachineCalls<M, E>(Arc<News<MachineCall<M, E>>>);
 
 impl<M: 'static, E: 'static> MachineCalls<M, E> {
-    pub fn new(executor: &Arc<Wake>) -> MachineCalls<M, E> {
+    pub(crate) fn new(executor: &Arc<Wake>) -> MachineCalls<M, E> {
         MachineCalls(Arc::new(News::new(executor.clone())))
     }
 
     /// The other end.
-    pub fn sender(&self) -> CallSender<M, E> {
+    pub(crate) fn sender(&self) -> CallSender<M, E> {
         let news = self.0.clone();
         Box::new(move |call| news.send([call]))
     }
 
-    pub fn has_pending(&self) -> bool {
+    pub(crate) fn has_pending(&self) -> bool {
         self.0.has_pending()
     }
 
     #[inline]
-    pub fn run(&self, machine: &mut M, now: Now, out: &mut E) {
+    pub(crate) fn run(&self, machine: &mut M, now: Now, out: &mut E) {
         if self.has_pending() {
             let mut calls = Vec::new();
             self.0.take(&mut calls);

@@ -10,7 +10,7 @@ use super::placement::Place;
 
 const PERIOD_MS: u64 = 1_000;
 
-pub struct Meter {
+pub(crate) struct Meter {
     /// The published figures, which other threads read.
     published: Arc<Mutex<ExecutorLoad>>,
     /// The work done since `period_start`.
@@ -19,35 +19,35 @@ pub struct Meter {
 }
 
 impl Meter {
-    pub fn new(place: &Place) -> Meter {
+    pub(crate) fn new(place: &Place) -> Meter {
         let load = ExecutorLoad { name: place.machines(), cpu: place.cpu, ..ExecutorLoad::default() };
         Meter { published: Arc::new(Mutex::new(load)), work: Work::default(), period_start: None }
     }
 
-    pub fn published(&self) -> Arc<Mutex<ExecutorLoad>> {
+    pub(crate) fn published(&self) -> Arc<Mutex<ExecutorLoad>> {
         self.published.clone()
     }
 
     /// Adds one turn to the busy time, and to the histogram of turn durations.
-    pub fn on_busy(&mut self, from: Instant, to: Instant) {
+    pub(crate) fn on_busy(&mut self, from: Instant, to: Instant) {
         let micros = to.micros_since(from);
         self.work.busy += Duration::from_micros(micros);
         self.work.turns[Work::TURN_MICROS.iter().take_while(|bound| micros > **bound).count()] += 1;
     }
 
     /// Adds batches of messages from other executors, and the total time that they waited.
-    pub fn on_mail(&mut self, (batches, waited): (u64, Duration)) {
+    pub(crate) fn on_mail(&mut self, (batches, waited): (u64, Duration)) {
         self.work.mail_batches += batches;
         self.work.mail_wait += waited;
     }
 
-    pub fn is_due(&mut self, now: Instant) -> bool {
+    pub(crate) fn is_due(&mut self, now: Instant) -> bool {
         now.millis_since(*self.period_start.get_or_insert(now)) >= PERIOD_MS
     }
 
     /// Publishes the current period. If a reader holds the lock, the period continues, because an executor must not
     /// block.
-    pub fn publish(&mut self, connections: usize, now: Instant) {
+    pub(crate) fn publish(&mut self, connections: usize, now: Instant) {
         let Ok(mut published) = self.published.try_lock() else { return };
         let time = Duration::from_micros(now.micros_since(self.period_start.replace(now).unwrap_or(now)));
         published.connections = connections;

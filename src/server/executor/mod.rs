@@ -18,18 +18,18 @@
 //!
 //! This module transports messages and bytes. The state machines in `ringkeeper-machines` interpret them.
 
-pub mod backend;
-pub mod driver;
+pub(crate) mod backend;
+pub(crate) mod driver;
 #[allow(unsafe_code)]
-pub mod engine;
-pub mod helper;
-pub mod kerberos;
-pub mod machines;
-pub mod mailbox;
-pub mod meter;
+pub(crate) mod engine;
+pub(crate) mod helper;
+pub(crate) mod kerberos;
+pub(crate) mod machines;
+pub(crate) mod mailbox;
+pub(crate) mod meter;
 pub(crate) mod pinning;
-pub mod placement;
+pub(crate) mod placement;
 mod stalls;
-pub mod stop;
-pub mod sync;
-pub mod wake;
+pub(crate) mod stop;
+pub(crate) mod sync;
+pub(crate) mod wake;

@@ -18,7 +18,7 @@ struct Pinned {
 static PINNED: Mutex<BTreeMap<i32, Pinned>> = Mutex::new(BTreeMap::new());
 
 /// Binds a thread to these CPUs, or warns. `None` is the calling thread.
-pub fn pin(thread: Option<Pid>, cpus: &[usize]) {
+pub(crate) fn pin(thread: Option<Pid>, cpus: &[usize]) {
     let mut pinned = PINNED.lock().unwrap_or_else(PoisonError::into_inner);
     match affinity::bind(thread, cpus).and_then(|()| affinity::mask_of(thread)) {
         Ok(last_mask) => {
@@ -30,7 +30,7 @@ pub fn pin(thread: Option<Pid>, cpus: &[usize]) {
 }
 
 /// Pins threads again whose CPU mask has changed. Threads that inherited the `background` CPUs are kept on them.
-pub fn restore(background: &[usize]) {
+pub(crate) fn restore(background: &[usize]) {
     let mut pinned = PINNED.lock().unwrap_or_else(PoisonError::into_inner);
     let Ok(tasks) = std::fs::read_dir("/proc/self/task") else { return };
     let threads = BTreeSet::from_iter(tasks.filter_map(|task| task.ok()?.file_name().to_str()?.parse::<i32>().ok()));

@@ -47,7 +47,7 @@ const PREEMPT_INTERVAL: Duration = Duration::from_secs(365 * 24 * 3600);
 /// `glommio` or `thread`.
 ///
 /// Errors: the thread could not be started.
-pub fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'static) -> io::Result<JoinHandle<()>> {
+pub(crate) fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'static) -> io::Result<JoinHandle<()>> {
     let cpu = place.cpu;
     thread::Builder::new().name(place.name()).spawn(move || {
         cpu.into_iter().for_each(|cpu| pin(None, &[cpu]));
@@ -64,7 +64,7 @@ pub fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'static) ->
 ///
 /// It has no thread for blocking calls. Its tasks must not use `spawn_blocking`, nor rename, remove or truncate a file
 /// through glommio.
-pub fn glommio_executor(cpu: Option<usize>) -> Option<LocalExecutor> {
+pub(crate) fn glommio_executor(cpu: Option<usize>) -> Option<LocalExecutor> {
     let builder = LocalExecutorBuilder::new(cpu.map_or(Placement::Unbound, Placement::Fixed))
         .io_memory(IO_MEMORY_BYTES)
         .ring_depth(RING_DEPTH)
@@ -89,6 +89,6 @@ fn glommio_may_start() -> bool {
 }
 
 /// Keeps the kernel's workers for the calling thread's rings on that thread's CPUs. Linux can do so from 5.14 on.
-pub fn confine_ring_workers() {
+pub(crate) fn confine_ring_workers() {
     let _ = IoUring::new(2).and_then(|ring| ring.submitter().register_iowq_aff(&ringkeeper_sys::affinity::raw_mask()?));
 }

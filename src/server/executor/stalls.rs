@@ -14,13 +14,13 @@ const CPU_READING_MS: u64 = 5;
 const LINE_EVERY_MS: u64 = 60_000;
 
 /// The stages of a turn, as the log names them.
-pub const COMMITS: &str = "commits and new connections";
-pub const REQUESTS: &str = "requests";
-pub const TIMERS: &str = "timers";
-pub const REPLICATION: &str = "replication";
-pub const REPLIES: &str = "replies and deferred work";
+pub(super) const COMMITS: &str = "commits and new connections";
+pub(super) const REQUESTS: &str = "requests";
+pub(super) const TIMERS: &str = "timers";
+pub(super) const REPLICATION: &str = "replication";
+pub(super) const REPLIES: &str = "replies and deferred work";
 
-pub struct Stalls {
+pub(super) struct Stalls {
     stage_began: Instant,
     /// The duration in microseconds and the name of this turn's longest stage.
     longest_stage: (u64, &'static str),
@@ -43,7 +43,7 @@ impl Default for Stalls {
 
 impl Stalls {
     #[inline]
-    pub fn begin_turn(&mut self, now: Instant) {
+    pub(super) fn begin_turn(&mut self, now: Instant) {
         self.stage_began = now;
         self.longest_stage.0 = 0;
         if now >= self.cpu_reading_due {
@@ -53,7 +53,7 @@ impl Stalls {
     }
 
     #[inline]
-    pub fn end_stage(&mut self, stage: &'static str, now: Instant) {
+    pub(super) fn end_stage(&mut self, stage: &'static str, now: Instant) {
         let micros = now.micros_since(std::mem::replace(&mut self.stage_began, now));
         if micros > self.longest_stage.0 {
             self.longest_stage = (micros, stage);
@@ -61,13 +61,13 @@ impl Stalls {
     }
 
     /// The latest reading of the clock in this turn.
-    pub fn stage_began(&self) -> Instant {
+    pub(super) fn stage_began(&self) -> Instant {
         self.stage_began
     }
 
     /// Returns the turn if it is a stall that should be logged.
     #[inline]
-    pub fn end_turn(&mut self, began: Instant, now: Instant) -> Option<Stall> {
+    pub(super) fn end_turn(&mut self, began: Instant, now: Instant) -> Option<Stall> {
         if now < began.plus_ms(STALL_MS) {
             return None;
         }
@@ -79,7 +79,7 @@ impl Stalls {
     }
 }
 
-pub struct Stall {
+pub(super) struct Stall {
     /// The longest stage.
     most_in: &'static str,
     cpu_ms: u64,
@@ -90,7 +90,7 @@ pub struct Stall {
 
 impl Stall {
     #[cold]
-    pub fn log(self) {
+    pub(super) fn log(self) {
         let Stall { most_in, cpu_ms, without_cpu_ms, left_out } = self;
         let thread = std::thread::current();
         tracing::info!(

@@ -19,7 +19,7 @@ use super::wake::Wake;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
-pub enum Phase {
+pub(crate) enum Phase {
     /// No client is served yet.
     Starting,
     Running,
@@ -34,7 +34,7 @@ pub enum Phase {
 }
 
 /// Shared by all executors and the thread that waits for signals.
-pub struct Stop {
+pub(crate) struct Stop {
     phase: AtomicU8,
     /// The shards that may still send requests to the replica.
     active_shards: AtomicUsize,
@@ -46,7 +46,7 @@ pub struct Stop {
 }
 
 impl Stop {
-    pub fn new(wakes: Vec<Arc<Wake>>, shards: usize) -> io::Result<Arc<Stop>> {
+    pub(crate) fn new(wakes: Vec<Arc<Wake>>, shards: usize) -> io::Result<Arc<Stop>> {
         Ok(Arc::new(Stop {
             phase: AtomicU8::new(Phase::Starting as u8),
             active_shards: AtomicUsize::new(shards),
@@ -57,7 +57,7 @@ impl Stop {
         }))
     }
 
-    pub fn phase(&self) -> Phase {
+    pub(crate) fn phase(&self) -> Phase {
         match self.phase.load(SeqCst) {
             0 => Phase::Starting,
             1 => Phase::Running,
@@ -69,58 +69,58 @@ impl Stop {
     }
 
     /// Moves forward to `phase`, never back, and wakes all executors.
-    pub fn enter(&self, phase: Phase) {
+    pub(crate) fn enter(&self, phase: Phase) {
         self.phase.fetch_max(phase as u8, SeqCst);
         self.wakes.iter().for_each(|wake| wake.wake());
     }
 
     /// Clients are served from now on, unless the server is already stopping.
-    pub fn serve(&self) {
+    pub(crate) fn serve(&self) {
         self.enter(Phase::Running);
         self.bell.ring();
     }
 
     /// The server cannot go on. If there are several reasons, the first one is reported.
-    pub fn halt(&self, halt_reason: String) {
+    pub(crate) fn halt(&self, halt_reason: String) {
         self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(halt_reason);
         self.enter(Phase::Halted);
         self.bell.ring();
     }
 
     /// Like [`Stop::halt`], for a root cause. It replaces any earlier reason.
-    pub fn halt_for_cause(&self, halt_reason: String) {
+    pub(crate) fn halt_for_cause(&self, halt_reason: String) {
         *self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner) = Some(halt_reason.clone());
         self.halt(halt_reason);
     }
 
-    pub fn why(&self) -> Option<String> {
+    pub(crate) fn why(&self) -> Option<String> {
         self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// A shard has read its last byte and sent its last mail.
-    pub fn shard_is_quiet(&self) {
+    pub(crate) fn shard_is_quiet(&self) {
         self.active_shards.fetch_sub(1, SeqCst);
         self.wakes.iter().for_each(|wake| wake.wake());
     }
 
-    pub fn all_quiet(&self) -> bool {
+    pub(crate) fn all_quiet(&self) -> bool {
         self.active_shards.load(SeqCst) == 0
     }
 
     /// An executor's loop has ended.
-    pub fn executor_ended(&self) {
+    pub(crate) fn executor_ended(&self) {
         if self.running_executors.fetch_sub(1, SeqCst) == 1 {
             self.bell.ring();
         }
     }
 
     /// Whether the server has ended.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.phase() == Phase::Halted || self.running_executors.load(SeqCst) == 0
     }
 
     /// Silences the bell until the next ring.
-    pub fn clear_bell(&self) {
+    pub(crate) fn clear_bell(&self) {
         self.bell.clear();
     }
 }

@@ -36,7 +36,7 @@ pub struct Allowed {
 }
 
 /// The allowed addresses, and the callers that wait for a lookup of names.
-pub struct Allowlist {
+pub(crate) struct Allowlist {
     members: BTreeMap<String, Host>,
     /// `None`: from everywhere.
     networks: Option<Vec<IpNet>>,
@@ -62,7 +62,7 @@ impl Host {
 }
 
 /// A caller that waits until names have been looked up.
-pub struct Incoming {
+pub(crate) struct Incoming {
     pub stream: TcpStream,
     pub from: SocketAddr,
     pub port: PeerPort,
@@ -70,7 +70,7 @@ pub struct Incoming {
 }
 
 /// The decision about a caller.
-pub enum Verdict {
+pub(crate) enum Verdict {
     Admitted(Incoming),
     Unknown(Incoming),
 }
@@ -79,7 +79,7 @@ pub enum Verdict {
 const LOOKUP_INTERVAL_MS: u64 = 1_000;
 
 /// How many callers may wait, and for how long.
-pub const WAITING_MAX: usize = 32;
+pub(super) const WAITING_MAX: usize = 32;
 const WAIT_MS: u64 = 5_000;
 
 fn is_name(host: &str) -> bool {
@@ -95,7 +95,7 @@ fn is_localhost(address: IpAddr) -> bool {
 }
 
 impl Allowlist {
-    pub fn new(allowed: Allowed) -> Allowlist {
+    pub(crate) fn new(allowed: Allowed) -> Allowlist {
         let mut callers = Allowlist { members: BTreeMap::new(), networks: allowed.networks, waiting: VecDeque::new() };
         callers.admit(allowed.hosts);
         callers
@@ -103,7 +103,7 @@ impl Allowlist {
 
     /// These hosts may call from now on. A host that leaves the list stays here until the server restarts: it must be
     /// able to learn that it was removed.
-    pub fn admit(&mut self, hosts: Vec<String>) {
+    pub(crate) fn admit(&mut self, hosts: Vec<String>) {
         for host in hosts.into_iter().filter(|host| !host.starts_with(ADDRESS_PREFIX)) {
             let addresses = host.parse().into_iter().collect();
             self.members.entry(host).or_insert(Host { addresses, ..Host::default() });
@@ -112,7 +112,7 @@ impl Allowlist {
 
     /// Allows `address` for the server with these hosts, which has proved it with the membership key. Any other host
     /// that had proved the same address loses it.
-    pub fn admit_signed_address(&mut self, hosts: Vec<String>, address: IpAddr) {
+    pub(crate) fn admit_signed_address(&mut self, hosts: Vec<String>, address: IpAddr) {
         self.admit(hosts.clone());
         let address = address.to_canonical();
         for (name, host) in &mut self.members {
@@ -121,12 +121,12 @@ impl Allowlist {
         }
     }
 
-    pub fn proven_address(&self, name: &str) -> Option<IpAddr> {
+    pub(crate) fn proven_address(&self, name: &str) -> Option<IpAddr> {
         self.members.get(name)?.signed_address
     }
 
     /// Whether [`Allowlist::admit`] would change nothing.
-    pub fn knows_all(&self, hosts: &[String]) -> bool {
+    pub(crate) fn knows_all(&self, hosts: &[String]) -> bool {
         self.networks.is_none()
             || hosts.iter().all(|host| host.starts_with(ADDRESS_PREFIX) || self.members.contains_key(host))
     }
@@ -164,18 +164,18 @@ impl Allowlist {
     /// - If `from` is the address of listed hosts, their names.
     /// - Otherwise all listed names, because the caller may be any member, for example behind NAT.
     /// - With `ringkeeper.peerAddresses=any`, a caller at an unlisted address gets no names.
-    pub fn names_of(&self, from: IpAddr) -> Vec<String> {
+    pub(crate) fn names_of(&self, from: IpAddr) -> Vec<String> {
         let names: Vec<String> = self.hosts_at(from).cloned().collect();
         if names.is_empty() && self.networks.is_some() { self.members.keys().cloned().collect() } else { names }
     }
 
     /// The addresses that a listed name had at its last successful lookup.
-    pub fn cached_addresses(&self, name: &str) -> &[IpAddr] {
+    pub(crate) fn cached_addresses(&self, name: &str) -> &[IpAddr] {
         self.members.get(name).map_or(&[], |host| &host.addresses)
     }
 
     /// Checks a new caller. `None`: the verdict must wait for a lookup of names; see [`Allowlist::next_verdict`].
-    pub fn on_incoming(
+    pub(crate) fn on_incoming(
         &mut self,
         stream: TcpStream,
         from: SocketAddr,
@@ -215,7 +215,7 @@ impl Allowlist {
     }
 
     /// A name was looked up, for whatever reason.
-    pub fn on_answer(&mut self, asker: LookupFor, name: &str, found: &Result<Vec<SocketAddr>, String>) {
+    pub(crate) fn on_answer(&mut self, asker: LookupFor, name: &str, found: &Result<Vec<SocketAddr>, String>) {
         let Some(host) = self.members.get_mut(name) else { return };
         // Only the lookups of `look_up` set this flag, so only their answers clear it.
         host.is_resolving &= asker != LookupFor::Incoming;
@@ -238,7 +238,7 @@ impl Allowlist {
     }
 
     /// The next waiting caller that can be decided now.
-    pub fn next_verdict(&mut self, now: Instant) -> Option<Verdict> {
+    pub(crate) fn next_verdict(&mut self, now: Instant) -> Option<Verdict> {
         let any_resolving = self.any_resolving();
         let at = self.waiting.iter().position(|incoming| {
             !any_resolving || now.millis_since(incoming.since) >= WAIT_MS || self.admits(incoming.from.ip())

@@ -26,7 +26,7 @@ use crate::clients::accept::KeepAlive;
 use crate::executor::engine::{Interest, Poller};
 
 /// An outgoing connection that is being opened.
-pub struct Dial {
+pub(super) struct Dial {
     pub deadline: Instant,
     timeout_ms: u64,
     /// The host of each of the member's addresses.
@@ -44,7 +44,7 @@ pub struct Dial {
 
 /// An address to dial.
 #[derive(Clone, Copy)]
-pub enum Candidate {
+pub(super) enum Candidate {
     /// From this member's listed address, if it has one that fits.
     FromListedAddress(SocketAddr),
     /// From the source address that the kernel chooses.
@@ -52,13 +52,13 @@ pub enum Candidate {
 }
 
 /// The delay before the next address of a name is tried in parallel.
-pub const STAGGER_MS: u64 = 250;
+pub(super) const STAGGER_MS: u64 = 250;
 
 /// A healthy name server answers within this time.
-pub const LOOKUP_MS: u64 = 100;
+pub(super) const LOOKUP_MS: u64 = 100;
 
 impl Dial {
-    pub fn new(to: &[PeerAddress], now: Instant, timeout_ms: u64) -> Dial {
+    pub(super) fn new(to: &[PeerAddress], now: Instant, timeout_ms: u64) -> Dial {
         Dial {
             deadline: now.plus_ms(timeout_ms),
             timeout_ms,
@@ -73,7 +73,7 @@ impl Dial {
     }
 
     /// Whether all attempts have failed and no further address can be expected.
-    pub fn is_exhausted(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         // Without cached addresses, the dial must wait for DNS. With them, it waits only until `lookup_deadline`, which
         // the tick clears when that time has passed.
         let awaits_names = self.pending_lookups > 0 && (self.lookup_deadline.is_some() || !self.uses_cached_addresses);
@@ -84,7 +84,7 @@ impl Dial {
 /// Begins to connect without waiting for it.
 ///
 /// Errors: refused at once (no route, no descriptor, `from` is not of this machine).
-pub fn connect(from: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
+pub(super) fn connect(from: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
     if let Some(from) = from {
@@ -99,7 +99,7 @@ pub fn connect(from: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
 }
 
 /// The result of an attempt that the poller has reported; `None` while it is still connecting.
-pub fn outcome(stream: &TcpStream) -> Option<io::Result<()>> {
+pub(super) fn outcome(stream: &TcpStream) -> Option<io::Result<()>> {
     if let Err(error) = stream.take_error().and_then(|error| error.map_or(Ok(()), Err)) {
         return Some(Err(error));
     }
@@ -122,7 +122,7 @@ fn error_text(error: &io::Error) -> String {
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
 
 /// The options of every connection between members.
-pub fn set_socket_options(stream: &TcpStream, keepalive: KeepAlive) {
+pub(super) fn set_socket_options(stream: &TcpStream, keepalive: KeepAlive) {
     // Packets are written whole; waiting for more of them to share a segment only delays the peer.
     let _ = stream.set_nodelay(true);
     let _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);

@@ -14,14 +14,14 @@ use super::transport::Transport;
 /// The output queue of a link. Small messages are joined, because one buffer is cheaper to send than many. Large
 /// messages are never copied, so a proposal for four members is in memory only once.
 #[derive(Default)]
-pub struct Output {
+pub(super) struct Output {
     pieces: VecDeque<Bytes>,
     /// Small messages that follow `pieces`.
     tail: BytesMut,
     queued_bytes: usize,
 }
 
-pub enum Sent {
+pub(super) enum Sent {
     All,
     /// Output remains, and the socket may accept more.
     Some,
@@ -40,7 +40,7 @@ const SEND_BYTES: usize = 256 << 10;
 const LARGE_BYTES: usize = 4096;
 
 impl Output {
-    pub fn push(&mut self, bytes: Bytes) {
+    pub(super) fn push(&mut self, bytes: Bytes) {
         self.queued_bytes += bytes.len();
         if bytes.len() < LARGE_BYTES {
             return self.tail.extend_from_slice(&bytes);
@@ -55,16 +55,16 @@ impl Output {
         }
     }
 
-    pub fn queued_bytes(&self) -> usize {
+    pub(super) fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
 
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         *self = Output::default();
     }
 
     /// Removes up to `max` contiguous bytes from the front. `None` if the queue is empty or `max` is 0.
-    pub fn split_front(&mut self, max: usize) -> Option<Bytes> {
+    pub(super) fn split_front(&mut self, max: usize) -> Option<Bytes> {
         self.end_tail();
         let front = self.pieces.front_mut().filter(|_| max > 0)?;
         let bytes = front.split_to(front.len().min(max));
@@ -76,7 +76,7 @@ impl Output {
     }
 
     /// Sends from the front with one system call.
-    pub fn send(&mut self, stream: &TcpStream) -> Sent {
+    pub(super) fn send(&mut self, stream: &TcpStream) -> Sent {
         self.end_tail();
         if self.pieces.is_empty() {
             return Sent::All;
@@ -125,7 +125,7 @@ impl Output {
 }
 
 /// An established link.
-pub struct Conn {
+pub(super) struct Conn {
     pub transport: Transport,
     /// The serial number in the socket's poller token.
     pub serial: u32,
@@ -145,7 +145,7 @@ pub struct Conn {
 impl Conn {
     /// A new link counts as readable and ended, so that the first turn reads it: the poller may have reported bytes or
     /// the end before the link existed.
-    pub fn new(transport: Transport, serial: u32) -> Conn {
+    pub(super) fn new(transport: Transport, serial: u32) -> Conn {
         Conn {
             transport,
             serial,
@@ -162,7 +162,7 @@ impl Conn {
 /// A link that was closed here, until the peer has all that was queued and closes too.
 ///
 /// Closing at once, with bytes of the peer unread, would be a reset, which can overtake our own last bytes.
-pub struct Lingering {
+pub(super) struct Lingering {
     pub transport: Transport,
     pub output: Output,
     pub since: Instant,
@@ -175,7 +175,7 @@ const DISCARD_BYTES: usize = 16 << 10;
 
 impl Lingering {
     /// Sends the remaining output, then waits for the peer to close. Returns whether the socket can be dropped.
-    pub fn work(&mut self) -> bool {
+    pub(super) fn work(&mut self) -> bool {
         let mut scratch = [0; DISCARD_BYTES];
         while !self.is_write_shut_down {
             match self.transport.send(&mut self.output) {

@@ -56,7 +56,7 @@ pub struct Unbound {
 
 /// Why binding ended without listeners.
 #[derive(Debug)]
-pub enum BindError {
+pub(crate) enum BindError {
     Failed(Unbound),
     /// The pause between two attempts was interrupted.
     Interrupted,
@@ -66,14 +66,14 @@ pub enum BindError {
 pub(super) const BACKLOG: i32 = 50;
 
 /// The pause between two attempts. ZK: QuorumCnxManager.Listener.
-pub const RETRY_PAUSE_MS: i64 = 1_000;
+pub(crate) const RETRY_PAUSE_MS: i64 = 1_000;
 
 /// One of this many failed attempts is logged.
 const LOGGED_EVERY: u32 = 10;
 
 /// Binds all `wanted` addresses, trying each up to `attempts` times (`electionPortBindRetry`; 0 means no limit).
 /// `pause` waits [`RETRY_PAUSE_MS`] and returns whether to continue.
-pub fn bind_all(
+pub(crate) fn bind_all(
     wanted: &[PeerListen],
     attempts: u32,
     mut pause: impl FnMut() -> bool,

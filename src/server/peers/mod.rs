@@ -24,9 +24,9 @@ mod allowlist;
 mod dial;
 mod link;
 mod listen;
-pub mod oracle;
+pub(crate) mod oracle;
 mod rebind;
-pub mod resolve;
+pub(crate) mod resolve;
 mod routes;
 mod sasl;
 #[cfg(test)]
@@ -35,26 +35,27 @@ mod tickets;
 mod tls;
 mod traffic;
 mod transport;
-pub mod trial;
+pub(crate) mod trial;
 mod unauthenticated;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 
-pub use allowlist::{Allowed, Allowlist};
+pub(crate) use allowlist::{Allowed, Allowlist};
 use dial::Dial;
 use link::{Conn, Lingering, Output, Sent};
-pub use listen::{BindError, PeerListen, PeerPorts, RETRY_PAUSE_MS, Unbound, bind_all};
+pub use listen::PeerListen;
+pub(crate) use listen::{BindError, PeerPorts, RETRY_PAUSE_MS, Unbound, bind_all};
 use oracle::Oracle;
-pub use rebind::{RebindSetup, Rebinder, Rebound};
+pub(crate) use rebind::{RebindSetup, Rebinder, Rebound};
 use resolve::Resolver;
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_wire::base::{Epoch, LinkId, Now, PeerAddress, Throttle, limits};
-pub use sasl::SaslGuard;
-pub use tickets::MemberTickets;
-pub use tls::{PeerTlsSettings, TlsHandshaker};
+pub(crate) use sasl::SaslGuard;
+pub(crate) use tickets::MemberTickets;
+pub(crate) use tls::{PeerTlsSettings, TlsHandshaker};
 
 use crate::clients::accept::KeepAlive;
 use crate::clients::sockets::reset_on_close;
@@ -63,7 +64,7 @@ use crate::executor::engine::{Interest, Poller, Ready};
 use crate::executor::machines::ReplicaMachine;
 
 /// The sockets of this member's links. Runs on the replication core.
-pub struct Peers {
+pub(crate) struct Peers {
     listeners: Vec<Listener>,
     links: BTreeMap<LinkId, Link>,
     /// The owner of each serial number. The serial number is the lower half of a poller token.
@@ -192,17 +193,17 @@ const LINGER_MS: u64 = 5_000;
 
 /// The descriptors that links may take, which clients then do not get: accepted links, closing links, callers that
 /// wait, and about one for each member that is dialled.
-pub const DESCRIPTORS_MAX: usize =
+pub(crate) const DESCRIPTORS_MAX: usize =
     traffic::ACCEPTED_MAX + traffic::LINGERING_MAX + allowlist::WAITING_MAX + tls::DESCRIPTORS_MAX + 64;
 
 /// Whether a poller token belongs to this module.
-pub fn is_peer_token(token: u64) -> bool {
+pub(crate) fn is_peer_token(token: u64) -> bool {
     token >= TOKEN_BASE && (token as u32) < SERIALS
 }
 
 impl Peers {
     /// The listeners come from [`bind_all`], which makes them non-blocking.
-    pub fn new(
+    pub(crate) fn new(
         listeners: Vec<(PeerPort, TcpListener)>,
         resolver: Resolver,
         allowlist: Allowlist,
@@ -241,12 +242,12 @@ impl Peers {
         }
     }
 
-    pub fn limit_output(&mut self, bytes_max: usize) {
+    pub(crate) fn limit_output(&mut self, bytes_max: usize) {
         self.output_bytes_max = bytes_max;
     }
 
     /// Registers the listeners that are new. Call it before anything else.
-    pub fn register(&mut self, poller: &Poller) -> io::Result<()> {
+    pub(crate) fn register(&mut self, poller: &Poller) -> io::Result<()> {
         for index in 0..self.listeners.len() {
             if self.listeners[index].serial.is_none() {
                 let serial = self.allocate_serial(TokenOwner::Listener(index));
@@ -258,7 +259,7 @@ impl Peers {
     }
 
     /// Notes an event of the poller. `receive` and `flush` do the work.
-    pub fn on_ready(&mut self, ready: Ready) {
+    pub(crate) fn on_ready(&mut self, ready: Ready) {
         let serial = ready.token as u32;
         match self.token_owners.get(&serial) {
             // Closed since.
@@ -282,7 +283,13 @@ impl Peers {
 
     /// Reports all news to the machine, and carries out its effects on links in between. Returns whether there was any
     /// news.
-    pub fn receive(&mut self, replica: &mut impl ReplicaMachine, poller: &Poller, now: Now, out: &mut Effects) -> bool {
+    pub(crate) fn receive(
+        &mut self,
+        replica: &mut impl ReplicaMachine,
+        poller: &Poller,
+        now: Now,
+        out: &mut Effects,
+    ) -> bool {
         self.carry_out(&mut out.peer, poller, now);
         self.persist_key(replica);
         // Take the listeners that have moved to new addresses, and then the DNS answers.
@@ -314,7 +321,7 @@ impl Peers {
     }
 
     /// Carries out effects, in order; nothing is sent before [`Peers::flush`].
-    pub fn carry_out(&mut self, effects: &mut Vec<PeerEffect>, poller: &Poller, now: Now) {
+    pub(crate) fn carry_out(&mut self, effects: &mut Vec<PeerEffect>, poller: &Poller, now: Now) {
         if effects.is_empty() {
             return;
         }
@@ -349,7 +356,7 @@ impl Peers {
     }
 
     /// Sends what is queued, with one call a link; what is left follows in the next turn.
-    pub fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         let mut to_flush = std::mem::take(&mut self.dirty);
         for id in to_flush.drain(..) {
             let Some(Link { state: LinkState::Open(conn), output, queued_since_drain_request, .. }) =
@@ -386,7 +393,7 @@ impl Peers {
     }
 
     /// Whether the next turn has work that the poller will not report.
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         let idle =
             self.ready.is_empty() && self.dirty.is_empty() && self.dials_to_check.is_empty() && self.events.is_empty();
         !idle || self.listeners.iter().any(|listener| listener.pending)
@@ -394,7 +401,7 @@ impl Peers {
 
     /// Whether a helper thread has news. These threads wake the executor only once, so call this after
     /// `Wake::prepare_to_sleep`.
-    pub fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.resolver.has_news()
             || self.epochs.has_news()
             || self.rebinder.as_ref().is_some_and(Rebinder::has_news)
@@ -404,7 +411,7 @@ impl Peers {
     }
 
     /// Times out dials and closing links, and retries accepts that failed for lack of descriptors.
-    pub fn on_tick(&mut self, poller: &Poller, now: Now) {
+    pub(crate) fn on_tick(&mut self, poller: &Poller, now: Now) {
         let mut timed_out = Vec::new();
         let mut due_for_attempt = Vec::new();
         for (&id, link) in &mut self.links {
@@ -439,7 +446,7 @@ impl Peers {
     }
 
     /// The server stops: sends what goes out without waiting, and closes everything.
-    pub fn close_all(&mut self) {
+    pub(crate) fn close_all(&mut self) {
         for link in std::mem::take(&mut self.links).into_values() {
             if let Link { state: LinkState::Open(mut conn), mut output, .. } = link
                 && !conn.write_failed

@@ -12,10 +12,10 @@ use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
 
 /// Reads the file anew for each request.
-pub type Oracle = Helper<(), bool>;
+pub(crate) type Oracle = Helper<(), bool>;
 
 /// Starts the thread that reads the file; see [`Helper::start`].
-pub fn start(path: PathBuf, asker: Arc<Wake>) -> io::Result<Oracle> {
+pub(crate) fn start(path: PathBuf, asker: Arc<Wake>) -> io::Result<Oracle> {
     Helper::start("oracle", asker, move |questions, answers| {
         for () in questions {
             answers.send([says_yes(&path)]);

@@ -57,7 +57,7 @@ pub struct RebindSetup {
 }
 
 /// Passes replacement listeners to the acceptor of clients. An empty list only closes the old listener.
-pub type Rebound<T> = Arc<News<Vec<T>>>;
+pub(crate) type Rebound<T> = Arc<News<Vec<T>>>;
 
 enum Change {
     Opened(PeerPort, TcpListener),
@@ -67,7 +67,7 @@ enum Change {
 }
 
 /// The event loop's handle of the two threads. It sends them each new `server.N` line, and receives the `changes`.
-pub struct Rebinder {
+pub(crate) struct Rebinder {
     zoo_cfg: Option<ZooCfg>,
     own: Member,
     /// The addresses of this member's line, as far as they are known.
@@ -83,7 +83,7 @@ impl Rebinder {
     /// keepalive, as in [`listen`].
     ///
     /// Errors: a thread cannot be started.
-    pub fn start(
+    pub(crate) fn start(
         setup: RebindSetup,
         bound: &[(PeerPort, TcpListener)],
         options: (i32, KeepAlive),
@@ -115,7 +115,7 @@ impl Rebinder {
         Ok(Rebinder { zoo_cfg, own, addresses, for_members, for_clients, changes })
     }
 
-    pub fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.changes.has_pending()
     }
 }
@@ -296,7 +296,7 @@ fn spawn_rebind_thread(
 
 impl Peers {
     /// Also reads the membership key from disk, so an executor must not call this.
-    pub fn with_rebinder(self, rebinder: Option<Rebinder>) -> Peers {
+    pub(crate) fn with_rebinder(self, rebinder: Option<Rebinder>) -> Peers {
         let keys = rebinder.as_ref().and_then(|rebinder| rebinder.zoo_cfg.clone()).map(MembershipKeys::read);
         Peers { rebinder, keys, ..self }
     }

@@ -16,7 +16,7 @@ use crate::executor::wake::Wake;
 
 /// The reason for a lookup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LookupFor {
+pub(crate) enum LookupFor {
     /// A member is dialled.
     Dial(LinkId),
     /// An unknown address calls, and may be a member's.
@@ -25,7 +25,7 @@ pub enum LookupFor {
 
 /// The result of one lookup.
 #[derive(Debug)]
-pub struct Answer {
+pub(crate) struct Answer {
     pub asker: LookupFor,
     pub asked: PeerAddress,
     /// The addresses (IPv4 first), or why there are none.
@@ -33,10 +33,10 @@ pub struct Answer {
 }
 
 /// A blocking function that resolves a name. It is [`system`] except in tests.
-pub type Lookup = fn(&str) -> io::Result<Vec<IpAddr>>;
+pub(crate) type Lookup = fn(&str) -> io::Result<Vec<IpAddr>>;
 
 /// The threads that look names up.
-pub type Resolver = Helper<(LookupFor, PeerAddress), Answer>;
+pub(crate) type Resolver = Helper<(LookupFor, PeerAddress), Answer>;
 
 struct Lookups {
     answers: Arc<News<Answer>>,
@@ -53,7 +53,7 @@ const LOOKUPS_MAX: usize = 64;
 const ADDRESSES_MAX: usize = 8;
 
 /// Starts the thread that dispatches the lookups; see [`Helper::start`].
-pub fn start(asker: Arc<Wake>, lookup: Lookup) -> io::Result<Resolver> {
+pub(crate) fn start(asker: Arc<Wake>, lookup: Lookup) -> io::Result<Resolver> {
     Helper::start("peer-names", asker, move |questions, answers| {
         let lookups = Arc::new(Lookups { answers, in_flight: Mutex::default(), lookup });
         for (asker, asked) in questions {
@@ -104,7 +104,7 @@ impl Lookups {
 /// Asks the system. IPv4 comes first, as in ZooKeeper, whose members may listen on nothing else.
 ///
 /// Errors: the name is unknown, or has no address.
-pub fn system(host: &str) -> io::Result<Vec<IpAddr>> {
+pub(crate) fn system(host: &str) -> io::Result<Vec<IpAddr>> {
     let mut found: Vec<IpAddr> = (host, 0).to_socket_addrs()?.map(|address| address.ip()).collect();
     found.sort_by_key(IpAddr::is_ipv6); // Stable: within a family the system's order stays.
     found.dedup();

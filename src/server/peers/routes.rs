@@ -14,7 +14,7 @@ fn default_source(to: SocketAddr) -> Option<IpAddr> {
 }
 
 /// Whether this machine has the address. A successful bind does not prove that if `ip_nonlocal_bind` is set.
-pub fn is_own(address: IpAddr) -> bool {
+pub(super) fn is_own(address: IpAddr) -> bool {
     let to = SocketAddr::new(address, 1);
     // The kernel normally sends to a local address from that same address. With IPv4 it takes the interface's first
     // address instead. So there the socket is bound to `address`, and `connect` fails if that is not local.
@@ -23,7 +23,7 @@ pub fn is_own(address: IpAddr) -> bool {
 
 /// Chooses the source address for a connection to `to` among this member's `listed` addresses. `None` if the kernel
 /// would choose a listed address anyway, or if none fits.
-pub fn source(listed: &[IpAddr], to: SocketAddr) -> Option<IpAddr> {
+pub(super) fn source(listed: &[IpAddr], to: SocketAddr) -> Option<IpAddr> {
     nearest(listed, to.ip()).filter(|_| default_source(to).is_none_or(|usual| !listed.contains(&usual)))
 }
 

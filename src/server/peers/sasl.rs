@@ -19,7 +19,7 @@ use crate::executor::wake::Wake;
 
 /// The guard and its Kerberos threads: one for incoming logins, and one for each host that this member connects to. A
 /// login that waits for the KDC thus delays no login with another host.
-pub struct SaslGuard {
+pub(crate) struct SaslGuard {
     guard: Guard,
     acceptor_thread: Option<Logins<LinkId>>,
     initiator_threads: BTreeMap<String, Logins<LinkId>>,
@@ -28,7 +28,7 @@ pub struct SaslGuard {
 
 impl SaslGuard {
     /// Fails if the keytab cannot be opened or a thread cannot be started.
-    pub fn start(
+    pub(crate) fn start(
         settings: &GuardSettings,
         tickets: Option<Arc<MemberTickets>>,
         executor: &Arc<Wake>,
@@ -57,7 +57,7 @@ impl SaslGuard {
     ///
     /// `Judge` checks an incoming token. `Call` and `Answer` are the two steps of an outgoing login. `Forget` ends a
     /// login.
-    pub fn ask<T>(&mut self, call: impl FnOnce(&mut Guard) -> T) -> T {
+    pub(crate) fn ask<T>(&mut self, call: impl FnOnce(&mut Guard) -> T) -> T {
         let answer = call(&mut self.guard);
         for (link, order) in self.guard.take_orders() {
             let submit = |thread: &Logins<LinkId>| thread.submit((link, order.clone()));
@@ -75,7 +75,7 @@ impl SaslGuard {
         answer
     }
 
-    pub fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.threads().any(Logins::has_news)
     }
 
@@ -85,7 +85,7 @@ impl SaslGuard {
 }
 
 impl Peers {
-    pub fn with_sasl(self, guard: Option<SaslGuard>) -> Peers {
+    pub(crate) fn with_sasl(self, guard: Option<SaslGuard>) -> Peers {
         Peers { guard, ..self }
     }
 

@@ -23,14 +23,14 @@ use crate::executor::machines::ReplicaMachine;
 use crate::executor::wake::Wake;
 
 /// The timeout of every wait. It is long, so that only a hang fails a test on a busy machine.
-pub const TIMEOUT_MS: u64 = 120_000;
+pub(super) const TIMEOUT_MS: u64 = 120_000;
 
 /// A lookup of the name "held" blocks while this is locked.
 static HOLD: Mutex<()> = Mutex::new(());
 
 /// The news that a machine has got.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Event {
+pub(super) enum Event {
     Accepted(PeerPort),
     Connected,
     Drained,
@@ -40,7 +40,7 @@ pub enum Event {
 
 /// A fake replica that records all events, and optionally echoes the bytes that it receives.
 #[derive(Default)]
-pub struct Machine {
+pub(super) struct Machine {
     pub events: Vec<(u64, Event)>,
     pub bytes: BTreeMap<u64, Vec<u8>>,
     /// Why dials have failed.
@@ -102,7 +102,7 @@ impl ReplicaMachine for Machine {
     }
 }
 
-pub struct Member {
+pub(super) struct Member {
     pub peers: Peers,
     poller: Poller,
     pub machine: Machine,
@@ -129,11 +129,11 @@ fn names(host: &str) -> io::Result<Vec<IpAddr>> {
     }
 }
 
-pub fn callers(host: &str) -> Allowlist {
+pub(super) fn callers(host: &str) -> Allowlist {
     Allowlist::new(Allowed { hosts: vec![host.to_owned()], networks: Some(Vec::new()) })
 }
 
-pub fn call_from(from: &str, to: SocketAddr) -> TcpStream {
+pub(super) fn call_from(from: &str, to: SocketAddr) -> TcpStream {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::new(from.parse().unwrap(), 0).into()).unwrap();
     socket.connect(&to.into()).unwrap();
@@ -149,7 +149,7 @@ impl Member {
         Member::with_tls(callers, None)
     }
 
-    pub fn with_tls(callers: Allowlist, handshaker: Option<TlsHandshaker>) -> Member {
+    pub(super) fn with_tls(callers: Allowlist, handshaker: Option<TlsHandshaker>) -> Member {
         let listener = |port| PeerListen { port, host: Some("127.0.0.1".to_owned()), number: 0 };
         let listeners = bind_all(&[listener(PeerPort::Election), listener(PeerPort::Quorum)], 1, || false).unwrap();
         let election = listeners[0].1.local_addr().unwrap();
@@ -162,21 +162,21 @@ impl Member {
         Member { peers, poller, machine: Machine::default(), out: Effects::default(), election, _folder: folder }
     }
 
-    pub fn with_peers(mut self, change: impl FnOnce(Peers) -> Peers) -> Member {
+    pub(super) fn with_peers(mut self, change: impl FnOnce(Peers) -> Peers) -> Member {
         self.peers = change(self.peers);
         self
     }
 
-    pub fn wants(&mut self, effect: PeerEffect) {
+    pub(super) fn wants(&mut self, effect: PeerEffect) {
         self.out.peer.push(effect);
     }
 
-    pub fn dial(&mut self, link: u64, to: &[(&str, u16)], timeout_ms: u64) {
+    pub(super) fn dial(&mut self, link: u64, to: &[(&str, u16)], timeout_ms: u64) {
         let to = to.iter().map(|(host, port)| PeerAddress { host: (*host).to_owned(), port: *port }).collect();
         self.wants(PeerEffect::Dial { link: LinkId(link), to, timeout_ms });
     }
 
-    pub fn turn(&mut self) {
+    pub(super) fn turn(&mut self) {
         let now = clock::now();
         let mut events = Vec::new();
         self.poller.poll(&mut events).unwrap();
@@ -190,17 +190,17 @@ impl Member {
         self.peers.flush();
     }
 
-    pub fn has(&self, link: u64, events: Event) -> bool {
+    pub(super) fn has(&self, link: u64, events: Event) -> bool {
         self.machine.events.contains(&(link, events))
     }
 
-    pub fn received(&self, link: u64) -> usize {
+    pub(super) fn received(&self, link: u64) -> usize {
         self.machine.bytes.get(&link).map_or(0, Vec::len)
     }
 }
 
 /// Runs turns on all members until the condition holds.
-pub fn until(members: &mut [&mut Member], mut condition: impl FnMut(&[&mut Member]) -> bool) {
+pub(super) fn until(members: &mut [&mut Member], mut condition: impl FnMut(&[&mut Member]) -> bool) {
     let deadline = Clock::now() + Duration::from_millis(TIMEOUT_MS);
     loop {
         members.iter_mut().for_each(|member| member.turn());
@@ -217,7 +217,7 @@ pub fn until(members: &mut [&mut Member], mut condition: impl FnMut(&[&mut Membe
 }
 
 /// Runs for at least 120 ms and 100 turns. On a busy machine, the time alone could pass without a turn.
-pub fn for_a_while(members: &mut [&mut Member]) {
+pub(super) fn for_a_while(members: &mut [&mut Member]) {
     let (end, mut turns) = (Clock::now() + Duration::from_millis(120), 0);
     until(members, |_| {
         turns += 1;
@@ -234,7 +234,7 @@ fn connected() -> (Member, Member) {
     (a, b)
 }
 
-pub fn pattern(len: usize) -> Vec<u8> {
+pub(super) fn pattern(len: usize) -> Vec<u8> {
     (0..len).map(|i| (i * 31 % 251) as u8).collect()
 }
 

@@ -22,7 +22,7 @@ const FIRST_TICKET_WAIT: Duration = Duration::from_secs(5);
 /// name.
 const UNLISTED_MAX: usize = 16;
 
-pub struct MemberTickets {
+pub(crate) struct MemberTickets {
     settings: GuardSettings,
     keytab: Keytab,
     /// The hosts that only this member's own line names. It needs no ticket for them.
@@ -53,7 +53,7 @@ impl Service {
 
 impl MemberTickets {
     /// `None` if this member does not log in by Kerberos. No thread starts yet.
-    pub fn new(settings: &GuardSettings, own_hosts: BTreeSet<String>) -> Option<Arc<MemberTickets>> {
+    pub(crate) fn new(settings: &GuardSettings, own_hosts: BTreeSet<String>) -> Option<Arc<MemberTickets>> {
         Some(Arc::new(MemberTickets {
             keytab: settings.account.as_ref()?.keytab()?.clone(),
             settings: settings.clone(),
@@ -68,7 +68,7 @@ impl MemberTickets {
     }
 
     /// From now on, tickets are kept for the members on these hosts.
-    pub fn keep_for(self: &Arc<Self>, hosts: &[String]) {
+    pub(crate) fn keep_for(self: &Arc<Self>, hosts: &[String]) {
         let is_wildcard = |host: &str| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
         let others = hosts.iter().filter(|host| !self.own_hosts.contains(*host) && !is_wildcard(host));
         let listed = BTreeSet::from_iter(others.map(|host| self.settings.service_at(host, &self.keytab)));
@@ -91,7 +91,7 @@ impl MemberTickets {
     }
 
     /// Starts a login to the principal `name` with the cached ticket. Also returns the first token.
-    pub fn call(self: &Arc<Self>, name: &str) -> Result<(KerberosCall, Vec<u8>), String> {
+    pub(crate) fn call(self: &Arc<Self>, name: &str) -> Result<(KerberosCall, Vec<u8>), String> {
         let mut services = self.services();
         if services.values().filter(|it| !it.is_listed).count() < UNLISTED_MAX {
             self.add(name, &mut services);
@@ -107,21 +107,21 @@ impl MemberTickets {
     }
 
     /// A login has failed. The other member may have a new key, or the KDC may be back.
-    pub fn renew_soon(&self, name: &str) {
+    pub(crate) fn renew_soon(&self, name: &str) {
         if let Some(next_attempt) = self.services().get_mut(name).and_then(|it| it.next_attempt.as_mut()) {
             *next_attempt = Instant::now();
         }
     }
 
     /// How many members' tickets cannot be renewed.
-    pub fn failing_count(&self) -> i64 {
+    pub(crate) fn failing_count(&self) -> i64 {
         let is_failing =
             |it: &&Service| it.is_listed && it.renewing_since.is_some_and(|at| at.elapsed() >= REPORTED_AFTER);
         self.services().values().filter(is_failing).count() as i64
     }
 
     /// The seconds until the first ticket expires. 0 if a ticket is missing, and -1 if none is needed.
-    pub fn remaining_seconds(&self) -> i64 {
+    pub(crate) fn remaining_seconds(&self) -> i64 {
         self.services().values().filter(|it| it.is_listed).map(|it| it.remaining().as_secs() as i64).min().unwrap_or(-1)
     }
 

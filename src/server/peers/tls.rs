@@ -40,7 +40,7 @@ pub struct PeerTlsSettings {
 }
 
 /// The threads that run handshakes. Runs on the replication core.
-pub struct TlsHandshaker {
+pub(crate) struct TlsHandshaker {
     pub dials_tls: bool,
     threads: Helper<HandshakeJob, HandshakeDone>,
     /// Callers in a handshake: the address, whether it is in the allowlist, and a second handle of the socket for
@@ -84,7 +84,7 @@ const NAMES_MAX: usize = 8;
 
 impl TlsHandshaker {
     /// See [`Helper::start`].
-    pub fn start(settings: PeerTlsSettings, core: Arc<Wake>) -> io::Result<TlsHandshaker> {
+    pub(crate) fn start(settings: PeerTlsSettings, core: Arc<Wake>) -> io::Result<TlsHandshaker> {
         let dials_tls = settings.dials_tls;
         let threads = Helper::start("peer-greetings", core, move |jobs, results| {
             for job in jobs {
@@ -125,7 +125,7 @@ impl TlsHandshaker {
         self.threads.submit(job);
     }
 
-    pub fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.threads.has_news()
     }
 }
@@ -279,7 +279,7 @@ fn explain(error: io::Error) -> String {
 
 /// The most descriptors that incoming handshakes use. Each handshake needs two. Allowed and unknown addresses may each
 /// have `UNIDENTIFIED_LINKS_MAX` handshakes, so that a flood cannot lock members out.
-pub const DESCRIPTORS_MAX: usize = 4 * limits::UNIDENTIFIED_LINKS_MAX;
+pub(super) const DESCRIPTORS_MAX: usize = 4 * limits::UNIDENTIFIED_LINKS_MAX;
 
 impl Peers {
     /// A dial has connected. The replica learns of it after the handshake.

@@ -11,7 +11,7 @@ use rustix::net::{SendFlags, send};
 
 use super::link::{Output, Sent};
 
-pub struct Transport {
+pub(super) struct Transport {
     pub stream: TcpStream,
     /// `None` for a plaintext connection.
     records: Option<Box<TlsLayer>>,
@@ -35,23 +35,23 @@ const ENCRYPT_CHUNK_BYTES: usize = 256 << 10;
 const KEPT_BYTES: usize = 16 << 10;
 
 impl Transport {
-    pub fn plain(stream: TcpStream) -> Transport {
+    pub(super) fn plain(stream: TcpStream) -> Transport {
         Transport { stream, records: None }
     }
 
     /// `session` must have finished its handshake.
-    pub fn secure(stream: TcpStream, session: Session) -> Transport {
+    pub(super) fn secure(stream: TcpStream, session: Session) -> Transport {
         let records =
             TlsLayer { session, has_received: false, ciphertext: Vec::new(), sent: 0, has_close_notify: false };
         Transport { stream, records: Some(Box::new(records)) }
     }
 
-    pub fn is_secure(&self) -> bool {
+    pub(super) fn is_secure(&self) -> bool {
         self.records.is_some()
     }
 
     /// Sends from the front of `output` with one system call.
-    pub fn send(&mut self, output: &mut Output) -> Sent {
+    pub(super) fn send(&mut self, output: &mut Output) -> Sent {
         match &mut self.records {
             None => output.send(&self.stream),
             Some(records) => records.send(output, &self.stream),
@@ -61,7 +61,7 @@ impl Transport {
     /// Appends the plaintext of `bytes` to `plain`.
     ///
     /// Errors: the other member broke a rule of TLS, or sent an alert.
-    pub fn decrypt(&mut self, bytes: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
+    pub(super) fn decrypt(&mut self, bytes: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
         match &mut self.records {
             None => {
                 plain.extend_from_slice(bytes);
@@ -77,17 +77,17 @@ impl Transport {
 
     /// Whether the other member has sent no data since the handshake. With TLS 1.3 the dialling side learns only after
     /// the handshake that its certificate is refused.
-    pub fn may_be_refused(&self) -> bool {
+    pub(super) fn may_be_refused(&self) -> bool {
         self.records.as_ref().is_some_and(|records| !records.has_received)
     }
 
     /// Whether TLS has records of its own to send.
-    pub fn has_records(&self) -> bool {
+    pub(super) fn has_records(&self) -> bool {
         self.records.as_ref().is_some_and(|records| records.session.has_records())
     }
 
     /// Queues close_notify, after the last byte of the output. `false`: there is none to send.
-    pub fn end(&mut self) -> bool {
+    pub(super) fn end(&mut self) -> bool {
         let Some(records) = &mut self.records else { return false };
         if std::mem::replace(&mut records.has_close_notify, true) {
             return false;

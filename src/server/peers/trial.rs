@@ -19,7 +19,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Describes which side rejects which certificate, and why. Returns `None` if the handshake succeeds or the peer does
 /// not answer. Blocks.
-pub fn rejection(context: &Context, me: ServerId, peer: &Member) -> Option<String> {
+pub(crate) fn rejection(context: &Context, me: ServerId, peer: &Member) -> Option<String> {
     let (stream, ip) = peer.election_addresses().iter().find_map(|at| {
         let connect = |ip| Some((TcpStream::connect_timeout(&(ip, at.port).into(), CONNECT_TIMEOUT).ok()?, ip));
         resolve::system(&at.host).ok()?.into_iter().find_map(connect)

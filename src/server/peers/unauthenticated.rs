@@ -30,7 +30,7 @@ const CARD_TIMEOUT_MS: u64 = 1_000;
 const REJECT_DELAY_MS: u64 = 100;
 
 /// An accepted link that the replica does not know of yet.
-pub struct Unauthenticated {
+pub(super) struct Unauthenticated {
     from: SocketAddr,
     port: PeerPort,
     deadline: Instant,
@@ -190,7 +190,7 @@ impl Peers {
 }
 
 /// Passes the membership key between the replica and its file.
-pub struct MembershipKeys {
+pub(super) struct MembershipKeys {
     zoo_cfg: ZooCfg,
     pub stored_key: Option<Key>,
     /// Random bytes for a new key. `None` once the replica has received them.
@@ -201,7 +201,7 @@ pub struct MembershipKeys {
 
 impl MembershipKeys {
     /// Blocks.
-    pub fn read(zoo_cfg: ZooCfg) -> MembershipKeys {
+    pub(super) fn read(zoo_cfg: ZooCfg) -> MembershipKeys {
         MembershipKeys {
             stored_key: read_key(&zoo_cfg),
             candidate_key: Some(random::secret()),

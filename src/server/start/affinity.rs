@@ -15,7 +15,7 @@ use crate::executor::pinning::{pin, restore};
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// The calling thread gets its former CPUs back when this is dropped.
-pub struct Background {
+pub(super) struct Background {
     original_cpus: Vec<usize>,
     helpers: HelperCpus,
     executor_cpus: Vec<usize>,
@@ -25,7 +25,7 @@ pub struct Background {
 
 impl Background {
     /// `None` if the kernel places the threads.
-    pub fn enter(config: &Config, placement: &Placement) -> Option<Background> {
+    pub(super) fn enter(config: &Config, placement: &Placement) -> Option<Background> {
         let original_cpus = affinity::mask().ok()?;
         let topology = usable(&Topology::read(&original_cpus, &Machine), config);
         let helpers = HelperCpus::beside(placement, &topology, config)?;
@@ -48,13 +48,13 @@ impl Background {
         })
     }
 
-    pub fn journal_cpus(&self) -> CpuSet {
+    pub(super) fn journal_cpus(&self) -> CpuSet {
         self.helpers.journal.clone()
     }
 
     /// Runs `work` on the executors' CPUs too, which are idle while the data is loaded. Threads started by `work` must
     /// end with it.
-    pub fn with_executors_cpus<T>(this: Option<&Background>, work: impl FnOnce() -> T) -> T {
+    pub(super) fn with_executors_cpus<T>(this: Option<&Background>, work: impl FnOnce() -> T) -> T {
         let Some(Background { helpers, executor_cpus, .. }) = this else { return work() };
         pin(None, &[helpers.background.as_slice(), executor_cpus].concat());
         let done = work();

@@ -18,19 +18,19 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Default)]
-pub struct Certificates {
+pub(super) struct Certificates {
     keyrings: Vec<Arc<Keyring>>,
     /// The problems that the last round of trials found.
     rejections: Arc<Mutex<Vec<String>>>,
 }
 
 impl Certificates {
-    pub fn new(keyrings: impl Iterator<Item = Arc<Keyring>>) -> Certificates {
+    pub(super) fn new(keyrings: impl Iterator<Item = Arc<Keyring>>) -> Certificates {
         Certificates { keyrings: keyrings.collect(), ..Certificates::default() }
     }
 
     /// Adds the current problems and the certificate that expires first to the `facts` for status reports.
-    pub fn add_to(&self, mut facts: HostFacts) -> HostFacts {
+    pub(super) fn add_to(&self, mut facts: HostFacts) -> HostFacts {
         let Some((_, first)) = self.keyrings.iter().map(|it| it.context().first_expiry()).min() else { return facts };
         // The cause stays in the log: it names files, and anybody may ask `srvr`.
         let stale = self.keyrings.iter().filter(|it| it.is_stale()).map(|keyring| {
@@ -47,7 +47,7 @@ impl Certificates {
     }
 
     /// Starts the thread for trial handshakes. It runs until all clones of `self` are dropped.
-    pub fn start_test_handshakes(&self, keyring: Arc<Keyring>, machines: Machines) -> io::Result<()> {
+    pub(super) fn start_test_handshakes(&self, keyring: Arc<Keyring>, machines: Machines) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let (shared, mut known_problems, mut due) = (Arc::downgrade(&self.rejections), Vec::new(), Instant::now());
         let run = move || {

@@ -43,7 +43,7 @@ pub fn check_directories(config: &Config) -> Result<(), String> {
 }
 
 impl DirectoryState {
-    pub fn in_directories(config: &Config) -> Result<DirectoryState, String> {
+    pub(super) fn in_directories(config: &Config) -> Result<DirectoryState, String> {
         let (data_dir, log_dir) = (&config.journal.data_dir, &config.journal.data_log_dir);
         let dirs = DataDirs::new(data_dir, log_dir);
         layout::check_roles(data_dir, log_dir)?;
@@ -77,12 +77,12 @@ impl DirectoryState {
     }
 
     /// Whether this server has had data before, even if it has none of its own now.
-    pub fn had_data_before(&self) -> bool {
+    pub(super) fn had_data_before(&self) -> bool {
         matches!(self.apache, Beside::Alone(_)) || !self.loss_flags.is_empty()
     }
 
     /// Logs the findings, and records on disk that Apache's files are leftovers. The directories must be locked.
-    pub fn record(&self) {
+    pub(super) fn record(&self) {
         match self.apache {
             Beside::Alone(zxid) => {
                 tracing::warn!(

@@ -29,7 +29,7 @@ pub(super) struct Drift {
 impl Drift {
     /// One sentence for each kind of difference, or `None` if nothing has changed since the last call. The sentences
     /// name files and keys but no value, because a value may be a secret.
-    pub fn check(&mut self, request: &Request, running: &Config) -> Option<Vec<String>> {
+    pub(super) fn check(&mut self, request: &Request, running: &Config) -> Option<Vec<String>> {
         let is_unchanged = |(path, hash): &(PathBuf, Option<u64>)| hash_of(&read(path)) == *hash;
         let is_current = self.files.as_ref().is_some_and(|files| files.iter().all(is_unchanged));
         // A configuration that came through a pipe cannot be read again.

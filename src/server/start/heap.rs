@@ -17,7 +17,7 @@ const GROWTH_BYTES_PER_MS: u64 = 1 << 20;
 const PAUSE_MS_MIN: u64 = 50;
 const PAUSE_MS_MAX: u64 = 3000;
 
-pub struct Trimmer {
+pub(super) struct Trimmer {
     limit_bytes: u64,
     /// The least resident memory since the last trim.
     resident_bytes_min: u64,
@@ -25,12 +25,12 @@ pub struct Trimmer {
 
 impl Trimmer {
     /// `None` if the memory is unknown.
-    pub fn new() -> Option<Trimmer> {
+    pub(super) fn new() -> Option<Trimmer> {
         Some(Trimmer { limit_bytes: available(&Machine)?, resident_bytes_min: 0 })
     }
 
     /// Returns the milliseconds until the next call. It touches no disk.
-    pub fn trim_if_needed(&mut self) -> u64 {
+    pub(super) fn trim_if_needed(&mut self) -> u64 {
         let used_bytes = resident_bytes();
         self.resident_bytes_min = used_bytes.min(self.resident_bytes_min);
         if used_bytes > self.limit_bytes / 100 * TRIM_PERCENT

@@ -75,7 +75,7 @@ struct HistoryThread {
 }
 
 /// The thread lives as long as the process.
-pub fn start(config: &Config, machines: &Machines, bounds: &HistoryBounds, board: &Board) -> io::Result<()> {
+pub(super) fn start(config: &Config, machines: &Machines, bounds: &HistoryBounds, board: &Board) -> io::Result<()> {
     let journal = &config.journal;
     let mut history_thread = HistoryThread {
         machines: machines.clone(),

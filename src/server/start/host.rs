@@ -90,7 +90,7 @@ impl Board {
 }
 
 /// Returns the name and the current value of a metric that is measured outside the state machines.
-pub type Gauge = Arc<dyn Fn() -> (&'static str, i64) + Send + Sync>;
+pub(crate) type Gauge = Arc<dyn Fn() -> (&'static str, i64) + Send + Sync>;
 
 /// The facts that do not change while the server runs.
 #[derive(Clone)]
@@ -250,7 +250,7 @@ fn user() -> (String, String) {
 }
 
 /// The name of this process's user, as Java reports it.
-pub fn user_name() -> String {
+pub(crate) fn user_name() -> String {
     let (name, _) = user();
     if name.is_empty() { "<NA>".to_owned() } else { name }
 }

@@ -21,7 +21,7 @@ fn ports(config: &Config) -> impl Iterator<Item = (&HttpPort, Purpose)> {
 
 /// How many descriptors the control thread may need: for each port its connections, and a few for listening and
 /// polling.
-pub fn descriptors(config: &Config) -> usize {
+pub(super) fn descriptors(config: &Config) -> usize {
     ports(config).count() * (limits::HTTP_CONNECTIONS_MAX + 8)
 }
 
@@ -29,7 +29,7 @@ pub fn descriptors(config: &Config) -> usize {
 ///
 /// `machines` runs calls on the replica and the shards. `words` brings the four-letter words whose long listings this
 /// thread produces. `effective` (the current settings) and `bounds` (the history's limits) change on SIGHUP.
-pub fn start(
+pub(super) fn start(
     config: &Config,
     auth: AuthRules,
     machines: &Machines,

@@ -21,22 +21,22 @@
 
 mod affinity;
 mod certificates;
-pub mod configure;
-pub mod descriptors;
-pub mod directories;
+pub(crate) mod configure;
+pub(crate) mod descriptors;
+pub(crate) mod directories;
 mod drift;
-pub mod ensemble;
+pub(crate) mod ensemble;
 #[allow(unsafe_code)]
 mod heap;
 mod history;
-pub mod host;
+pub(crate) mod host;
 mod http;
 mod kerberos_files;
-pub mod log;
+pub(crate) mod log;
 mod logins;
-pub mod reload;
-pub mod serve;
+pub(crate) mod reload;
+pub(crate) mod serve;
 mod session_secret;
 #[allow(unsafe_code)]
-pub mod signals;
-pub mod test_server;
+pub(crate) mod signals;
+pub(crate) mod test_server;

@@ -27,7 +27,7 @@ pub struct Source {
     pub on_taken: fn(&Config),
 }
 
-pub struct Reloader {
+pub(crate) struct Reloader {
     reload_signal: ReloadSignal,
     source: Source,
     running: Config,
@@ -44,7 +44,7 @@ pub struct Reloader {
 
 impl Reloader {
     /// Blocks SIGHUP, so it must be called before any other thread exists.
-    pub fn new(source: Source, config: &Config, shard_count: u16) -> io::Result<Reloader> {
+    pub(crate) fn new(source: Source, config: &Config, shard_count: u16) -> io::Result<Reloader> {
         Ok(Reloader {
             reload_signal: ReloadSignal::take()?,
             source,
@@ -59,7 +59,7 @@ impl Reloader {
     }
 
     /// Starts the thread, which lives as long as the process. A signal that came during the start is taken now.
-    pub fn start(mut self) {
+    pub(crate) fn start(mut self) {
         let start = || -> io::Result<_> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
             std::thread::Builder::new().name("settings".to_owned()).spawn(move || {

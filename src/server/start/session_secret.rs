@@ -20,7 +20,7 @@ use crate::disk::files::DataDirs;
 const SECRET_BYTES: usize = 24;
 
 /// The passwords for this process. `sessions` are those that exist. Blocks.
-pub fn passwords(config: &Config, dirs: &DataDirs, sessions: impl Iterator<Item = SessionId>) -> Passwords {
+pub(super) fn passwords(config: &Config, dirs: &DataDirs, sessions: impl Iterator<Item = SessionId>) -> Passwords {
     let (path, configured) = (dirs.snapshot_folder().join(SESSION_SECRET), config.auth.passwords.clone());
     let stored = read(&path).inspect_err(|error| {
         if error.kind() != ErrorKind::NotFound {

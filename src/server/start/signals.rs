@@ -7,13 +7,13 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// Receives the stop signals of the whole process. Make it before any other thread starts, because threads inherit the
 /// signal mask.
-pub struct StopSignals {
+pub(crate) struct StopSignals {
     signals: OwnedFd,
 }
 
 /// Why a wait has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Woken {
+pub(crate) enum Woken {
     Signal,
     /// The other descriptor became readable.
     Other,
@@ -21,17 +21,17 @@ pub enum Woken {
 }
 
 impl StopSignals {
-    pub fn take() -> io::Result<StopSignals> {
+    pub(crate) fn take() -> io::Result<StopSignals> {
         Ok(StopSignals { signals: block_into_signalfd(&[libc::SIGINT, libc::SIGTERM], libc::SFD_NONBLOCK)? })
     }
 
     /// Treats each byte on `socket` as a stop signal, and leaves the process's signals alone.
-    pub fn from_socket(socket: OwnedFd) -> StopSignals {
+    pub(crate) fn from_socket(socket: OwnedFd) -> StopSignals {
         StopSignals { signals: socket }
     }
 
     /// Waits until a signal arrives or `other` is readable. Consumes the signal.
-    pub fn wait(&self, other: impl AsFd, timeout_ms: Option<i64>) -> io::Result<Woken> {
+    pub(crate) fn wait(&self, other: impl AsFd, timeout_ms: Option<i64>) -> io::Result<Woken> {
         let timeout = timeout_ms.map(|ms| Timespec { tv_sec: ms / 1000, tv_nsec: ms % 1000 * 1_000_000 });
         loop {
             let mut fds = [PollFd::new(&self.signals, PollFlags::IN), PollFd::new(&other, PollFlags::IN)];
@@ -51,15 +51,15 @@ impl StopSignals {
 }
 
 /// Receives SIGHUP. Create it before any other thread starts.
-pub struct ReloadSignal(OwnedFd);
+pub(crate) struct ReloadSignal(OwnedFd);
 
 impl ReloadSignal {
-    pub fn take() -> io::Result<ReloadSignal> {
+    pub(crate) fn take() -> io::Result<ReloadSignal> {
         block_into_signalfd(&[libc::SIGHUP], 0).map(ReloadSignal)
     }
 
     /// Returns false if no signal came in time. Signals that have come since the last wait count as one.
-    pub fn wait(&self, timeout: std::time::Duration) -> io::Result<bool> {
+    pub(crate) fn wait(&self, timeout: std::time::Duration) -> io::Result<bool> {
         let timeout = rustix::event::Timespec::try_from(timeout).map_err(io::Error::other)?;
         let mut descriptors = [rustix::event::PollFd::new(&self.0, rustix::event::PollFlags::IN)];
         if rustix::io::retry_on_intr(|| rustix::event::poll(&mut descriptors, Some(&timeout)))? == 0 {

@@ -15,7 +15,7 @@ use crate::protocol::Op;
 
 /// The requests and closed connections that a member's shards have reported to its replica.
 #[derive(Default)]
-pub struct Submissions {
+pub(super) struct Submissions {
     /// The connection that sent each request, by (session, xid).
     origins: BTreeMap<(i64, i32), Origin>,
     /// When the replica learned that each connection had closed, in microseconds.
@@ -23,7 +23,7 @@ pub struct Submissions {
 }
 
 impl Submissions {
-    pub fn on_mail(&mut self, mail: &ToReplica, now: u64) {
+    pub(super) fn on_mail(&mut self, mail: &ToReplica, now: u64) {
         match mail {
             ToReplica::Submit(it) => _ = self.origins.insert((it.session.0, it.xid.0), it.origin),
             ToReplica::Gone { origin, .. } => _ = self.closed_at.insert(*origin, now),

@@ -29,7 +29,7 @@ const GRANTEES: [(&str, &str); 5] = [
     ("digest", KNOWN_DIGESTS[1].1),
 ];
 
-pub struct AccessFiles {
+pub(super) struct AccessFiles {
     rng: Rng,
     /// The access file that each member reads at its next start or reload.
     files: BTreeMap<usize, Rc<RuleSet>>,
@@ -38,11 +38,11 @@ pub struct AccessFiles {
 }
 
 impl AccessFiles {
-    pub fn new(rng: Rng) -> AccessFiles {
+    pub(super) fn new(rng: Rng) -> AccessFiles {
         AccessFiles { rng, files: BTreeMap::new(), in_force: BTreeMap::new() }
     }
 
-    pub fn in_force(&self, member: usize, shard: usize) -> Rc<RuleSet> {
+    pub(super) fn in_force(&self, member: usize, shard: usize) -> Rc<RuleSet> {
         self.in_force.get(&(member, shard)).cloned().unwrap_or_default()
     }
 }

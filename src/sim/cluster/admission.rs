@@ -23,7 +23,7 @@ use crate::reconfig;
 
 /// The admitted hosts of a member, since its last start.
 #[derive(Default)]
-pub struct PeerAdmission {
+pub(super) struct PeerAdmission {
     hosts: BTreeSet<String>,
     /// The bytes received so far from unknown peers, which must show a card.
     unidentified: BTreeMap<LinkId, Vec<u8>>,

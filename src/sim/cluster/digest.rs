@@ -9,14 +9,14 @@ use ringkeeper_machines::replica::{Effects, PeerEffect};
 use ringkeeper_state::journal::DiskEffect;
 
 /// Hashes nothing unless `RINGKEEPER_DIGESTS` is set.
-pub struct RunDigest(Option<DefaultHasher>);
+pub(super) struct RunDigest(Option<DefaultHasher>);
 
 impl RunDigest {
-    pub fn from_environment() -> RunDigest {
+    pub(super) fn from_environment() -> RunDigest {
         RunDigest(std::env::var_os("RINGKEEPER_DIGESTS").map(|_| DefaultHasher::new()))
     }
 
-    pub fn add_effects(&mut self, now: u64, member: usize, effects: &Effects) {
+    pub(super) fn add_effects(&mut self, now: u64, member: usize, effects: &Effects) {
         let Some(hasher) = &mut self.0 else { return };
         (now, member, effects.mail.len()).hash(hasher);
         for effect in &effects.peer {
@@ -36,13 +36,13 @@ impl RunDigest {
         format!("{succession:?}{rewind:?}{room:?}{stretches:?}{reload:?}").hash(hasher);
     }
 
-    pub fn add_replies(&mut self, now: u64, connection: u64, bytes: &[u8]) {
+    pub(super) fn add_replies(&mut self, now: u64, connection: u64, bytes: &[u8]) {
         if let Some(hasher) = &mut self.0 {
             (now, connection, bytes).hash(hasher);
         }
     }
 
-    pub fn print(&self, test: &str, seed: u64) {
+    pub(super) fn print(&self, test: &str, seed: u64) {
         if let Some(hasher) = &self.0 {
             println!("digest {test} {seed} {:016x}", hasher.finish());
         }

@@ -11,7 +11,7 @@ use super::world::{Cluster, WorldEvent};
 use crate::failure::{Failure, violation};
 
 /// An `end-session` request that has not been confirmed yet.
-pub struct AwaitedEnd {
+pub(super) struct AwaitedEnd {
     /// The member that got the request, and its incarnation at that time.
     at: (usize, u32),
     session: SessionId,

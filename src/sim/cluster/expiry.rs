@@ -12,7 +12,7 @@ use crate::failure::{Failure, violation};
 
 /// What the members know about one session's activity and timeout. Times are in microseconds.
 #[derive(Clone, Debug, Default)]
-pub struct SessionActivity {
+pub(super) struct SessionActivity {
     /// The member that last received a request directly from the client, and when.
     pub by_server: Option<(usize, u64)>,
     /// `timeout_ms` at that request.
@@ -38,7 +38,7 @@ pub struct SessionActivity {
 }
 
 #[derive(Default)]
-pub struct ExpiryChecker {
+pub(super) struct ExpiryChecker {
     pub(super) sessions: BTreeMap<i64, SessionActivity>,
     /// The end of the last fault: a pause, a blocked path, a stopped member. It may be in the future.
     last_fault: u64,
@@ -47,18 +47,18 @@ pub struct ExpiryChecker {
 }
 
 impl ExpiryChecker {
-    pub fn with_grace(grace_us: u64) -> ExpiryChecker {
+    pub(super) fn with_grace(grace_us: u64) -> ExpiryChecker {
         ExpiryChecker { grace_us, ..ExpiryChecker::default() }
     }
 
     /// A member has read a request from the session's client.
-    pub fn on_server(&mut self, session: i64, member: usize, now: u64) {
+    pub(super) fn on_server(&mut self, session: i64, member: usize, now: u64) {
         let touch = self.sessions.entry(session).or_default();
         (touch.by_server, touch.requested_with_ms) = (Some((member, now)), touch.timeout_ms);
     }
 
     /// A touch of the session reaches a member, which may be the leader.
-    pub fn on_leader(&mut self, session: i64, member: usize, timeout_ms: Option<i32>, now: u64) {
+    pub(super) fn on_leader(&mut self, session: i64, member: usize, timeout_ms: Option<i32>, now: u64) {
         let touch = self.sessions.entry(session).or_default();
         touch.by_leader.insert(member, now);
         if let Some(timeout_ms) = timeout_ms {
@@ -66,27 +66,27 @@ impl ExpiryChecker {
         }
     }
 
-    pub fn on_answered(&mut self, session: i64, asked_at: u64) {
+    pub(super) fn on_answered(&mut self, session: i64, asked_at: u64) {
         self.sessions.entry(session).and_modify(|touch| touch.answered = touch.answered.max(asked_at));
     }
 
     /// A leader upgrades a local session to a global session. It has ignored earlier reports of the session's timeout.
-    pub fn on_upgrade(&mut self, session: i64, leader: usize) {
+    pub(super) fn on_upgrade(&mut self, session: i64, leader: usize) {
         self.sessions.entry(session).and_modify(|touch| _ = touch.reported.remove(&leader));
     }
 
     /// A member, which may be the leader, receives a handshake for the session.
-    pub fn on_hello(&mut self, session: i64, member: usize, timeout_ms: i32, now: u64) {
+    pub(super) fn on_hello(&mut self, session: i64, member: usize, timeout_ms: i32, now: u64) {
         self.sessions.entry(session).or_default().handshakes.insert(member, (now, timeout_ms));
     }
 
     /// A member has granted a handshake.
-    pub fn on_connect_response(&mut self, session: i64, member: usize, now: u64) {
+    pub(super) fn on_connect_response(&mut self, session: i64, member: usize, now: u64) {
         self.sessions.entry(session).or_default().grants.insert(member, now);
     }
 
     /// A new connection of the client asks for this timeout.
-    pub fn on_timeout_asked(&mut self, session: i64, timeout_ms: i32) {
+    pub(super) fn on_timeout_asked(&mut self, session: i64, timeout_ms: i32) {
         let touch = self.opened(session, timeout_ms);
         if touch.timeout_ms == 0 {
             touch.timeout_ms = timeout_ms;
@@ -96,7 +96,7 @@ impl ExpiryChecker {
     }
 
     /// The client has got this timeout.
-    pub fn on_timeout_granted(&mut self, session: i64, timeout_ms: i32) {
+    pub(super) fn on_timeout_granted(&mut self, session: i64, timeout_ms: i32) {
         let touch = self.opened(session, timeout_ms);
         // The answer to an earlier connection may come after the next connection has asked for a lower timeout.
         touch.timeout_ms = if touch.timeout_ms == 0 { timeout_ms } else { timeout_ms.min(touch.asked_ms) };
@@ -112,11 +112,11 @@ impl ExpiryChecker {
     }
 
     /// Records a fault that lasts until `at`. Touches before then may never reach the leader.
-    pub fn allow_lost_touches_until(&mut self, at: u64) {
+    pub(super) fn allow_lost_touches_until(&mut self, at: u64) {
         self.last_fault = self.last_fault.max(at);
     }
 
-    pub fn forget(&mut self, session: i64) {
+    pub(super) fn forget(&mut self, session: i64) {
         self.sessions.remove(&session);
     }
 
@@ -125,7 +125,7 @@ impl ExpiryChecker {
     /// Each handshake may change the session's timeout, and a leader may not have learned of the change. So the check
     /// first finds the shortest timeout that this leader may use. It then finds the earliest time from which the leader
     /// may count. The expiry is too early if it comes before that time plus that timeout.
-    pub fn check_expiry(&self, session: i64, leader: usize, since: u64, now: u64) -> Result<(), Failure> {
+    pub(super) fn check_expiry(&self, session: i64, leader: usize, since: u64, now: u64) -> Result<(), Failure> {
         let Some(touch) = self.sessions.get(&session) else { return Ok(()) };
         let by_leader = touch.by_leader.get(&leader).copied().unwrap_or(0);
         // Whether the client's last request went directly to this leader, while it was leading.

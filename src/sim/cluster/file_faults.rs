@@ -52,7 +52,7 @@ impl Target {
 }
 
 #[derive(Default)]
-pub struct FileFaultState {
+pub(super) struct FileFaultState {
     /// An earlier copy of the member's files.
     backup: Option<Box<(Disk, EpochFiles)>>,
     /// The last progress that the replica wants stored. The files may still have an older value.
@@ -74,7 +74,7 @@ impl FileFaultState {
     /// Suspends file faults until the replica next reports its progress. Called if a start finds records that were
     /// still in flight at the crash. No progress file covers those records yet, so the member could not detect their
     /// loss.
-    pub fn suspend_until_next_progress(&mut self) {
+    pub(super) fn suspend_until_next_progress(&mut self) {
         self.progress = None;
     }
 }

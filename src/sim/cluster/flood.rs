@@ -17,7 +17,7 @@ use super::machine::{Booted, Machine, Start};
 use super::peers::{ELECTION_PORT, host};
 use crate::failure::Failure;
 
-pub struct Flood {
+pub(super) struct Flood {
     member: usize,
     members: usize,
     tree: Tree,

@@ -11,7 +11,7 @@ use super::world::{Cluster, WorldEvent};
 use crate::failure::{Failure, violation};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Hiccup {
+pub(super) enum Hiccup {
     Pause,
     /// The member is partitioned from all other members.
     Cut,
@@ -24,7 +24,7 @@ const HICCUPS: [Hiccup; 4] = [Hiccup::Pause, Hiccup::Cut, Hiccup::SlowDisk, Hicc
 
 /// A hiccup that repeats every `every_us` microseconds, `remaining_count` more times.
 #[derive(Clone, Debug)]
-pub struct Series {
+pub(super) struct Series {
     hiccup: Hiccup,
     members: Vec<usize>,
     lasts_us: u64,

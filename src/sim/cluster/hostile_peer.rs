@@ -38,7 +38,7 @@ enum ClaimedRole {
 }
 
 #[derive(Default)]
-pub struct HostilePeer {
+pub(super) struct HostilePeer {
     /// The open connections, by (member, that member's link id).
     links: BTreeMap<(usize, LinkId), HostileLink>,
 }

@@ -44,10 +44,10 @@ const LASTING_FAULTS: [LastingFault; 11] = [
 ];
 
 /// Longer than any run, in microseconds.
-pub const FOREVER_US: u64 = 3_600_000_000;
+pub(super) const FOREVER_US: u64 = 3_600_000_000;
 
 /// The client that writes all the time, at healthy members only.
-pub const WRITER: usize = 0;
+pub(super) const WRITER: usize = 0;
 const WRITE_EVERY_US: u64 = 100_000;
 
 /// The time allowed for detecting one failed member or hung disk.

@@ -16,11 +16,11 @@ use crate::failure::{Failure, violation};
 
 /// When the expiry of each session was committed, in microseconds.
 #[derive(Default)]
-pub struct Expiries(BTreeMap<i64, u64>);
+pub(super) struct Expiries(BTreeMap<i64, u64>);
 
 impl Expiries {
     /// Fails if the connection got a reply to a request that was sent after its session expired.
-    pub fn check_answer(&self, checker: &ClientChecker, client_view: &ClientView) -> Result<(), Failure> {
+    pub(super) fn check_answer(&self, checker: &ClientChecker, client_view: &ClientView) -> Result<(), Failure> {
         match self.0.get(&checker.session).filter(|ended| **ended < client_view.answered) {
             Some(ended) => Err(violation!(
                 [49],
@@ -36,7 +36,7 @@ impl Expiries {
 /// Tracks whether a client library considers itself connected. It does so until it has received nothing for two thirds
 /// of its session timeout. Times are in microseconds.
 #[derive(Debug)]
-pub struct ClientView {
+pub(super) struct ClientView {
     /// When the client sent its last answered request, or its handshake.
     answered: u64,
     /// When the server last released a reply or an event for sending.
@@ -48,12 +48,12 @@ pub struct ClientView {
 }
 
 impl ClientView {
-    pub fn new(now: u64) -> ClientView {
+    pub(super) fn new(now: u64) -> ClientView {
         ClientView { answered: now, released_at: now, has_backlog: false, longest_pause: 0 }
     }
 
     /// Records that the shard has released output. `asked_at` is when the last answered request was sent.
-    pub fn on_output(&mut self, asked_at: u64, now: u64) {
+    pub(super) fn on_output(&mut self, asked_at: u64, now: u64) {
         if asked_at > self.answered {
             self.longest_pause = self.longest_pause.max(now - self.answered);
         }
@@ -64,7 +64,7 @@ impl ClientView {
             if std::mem::replace(&mut self.has_backlog, true) { self.released_at.max(asked_at) } else { now };
     }
 
-    pub fn on_drained(&mut self) {
+    pub(super) fn on_drained(&mut self) {
         self.has_backlog = false;
     }
 

@@ -35,7 +35,7 @@ struct Proposal {
 
 /// The epoch of a leader, from its first NEWLEADER on.
 #[derive(Clone, Copy, Debug)]
-pub struct Leadership {
+pub(super) struct Leadership {
     pub member: usize,
     /// The incarnation of the leader's process.
     pub incarnation: u32,
@@ -51,7 +51,7 @@ pub struct Leadership {
     pub synced_mask: u64,
 }
 
-pub struct Ledger {
+pub(super) struct Ledger {
     proposals: BTreeMap<i64, Proposal>,
     /// By epoch: the last zxid before its first transaction.
     roots: BTreeMap<Epoch, i64>,
@@ -74,7 +74,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    pub fn new(commits: Commits, quorum_rule: impl Into<QuorumRule>) -> Ledger {
+    pub(super) fn new(commits: Commits, quorum_rule: impl Into<QuorumRule>) -> Ledger {
         Ledger {
             proposals: BTreeMap::new(),
             roots: BTreeMap::new(),
@@ -89,28 +89,28 @@ impl Ledger {
         }
     }
 
-    pub fn committed(&self) -> i64 {
+    pub(super) fn committed(&self) -> i64 {
         self.committed
     }
 
     /// The newest zxid that a server may show. This may be the start of an established epoch (counter 0).
-    pub fn newest_visible(&self) -> i64 {
+    pub(super) fn newest_visible(&self) -> i64 {
         let established = self.leaders_by_epoch.iter().rev().find(|(_, leadership)| leadership.established);
         self.committed.max(established.map_or(0, |(epoch, _)| epoch.begin().0))
     }
 
     /// Whether `zxid` has been proposed. Zero is the empty start.
-    pub fn was_proposed(&self, zxid: i64) -> bool {
+    pub(super) fn was_proposed(&self, zxid: i64) -> bool {
         zxid == 0 || self.proposals.contains_key(&zxid)
     }
 
-    pub fn proposal_count(&self) -> usize {
+    pub(super) fn proposal_count(&self) -> usize {
         self.proposals.len()
     }
 
     /// Resolves a zxid to that of a transaction. A zxid with counter 0 stands for the last transaction before its
     /// epoch.
-    pub fn txn_zxid(&self, zxid: i64) -> i64 {
+    pub(super) fn txn_zxid(&self, zxid: i64) -> i64 {
         if zxid as u32 != 0 || zxid <= 0 {
             return zxid.max(0);
         }
@@ -128,7 +128,7 @@ impl Ledger {
     }
 
     /// Whether a lineage that ends at `end` contains `zxid`.
-    pub fn lineage_contains(&self, end: i64, zxid: i64) -> bool {
+    pub(super) fn lineage_contains(&self, end: i64, zxid: i64) -> bool {
         let (mut end, zxid) = (self.txn_zxid(end), self.txn_zxid(zxid));
         // Goes back epoch by epoch, because within an epoch there is only one lineage.
         while epoch_of(end) > epoch_of(zxid) {
@@ -138,7 +138,7 @@ impl Ledger {
     }
 
     /// The last committed transaction of the lineage that ends at `end`.
-    pub fn committed_part(&self, end: i64) -> i64 {
+    pub(super) fn committed_part(&self, end: i64) -> i64 {
         let mut zxid = self.txn_zxid(end);
         while !self.lineage_contains(self.committed, zxid) {
             zxid = self.predecessor(zxid);
@@ -147,7 +147,7 @@ impl Ledger {
     }
 
     /// The lists of servers in the lineage that ends at `end`, with their zxids, newest first.
-    pub fn quorum_rules_in(&self, end: i64) -> impl Iterator<Item = (i64, &QuorumRule)> {
+    pub(super) fn quorum_rules_in(&self, end: i64) -> impl Iterator<Item = (i64, &QuorumRule)> {
         self.quorum_rules
             .iter()
             .rev()
@@ -156,7 +156,7 @@ impl Ledger {
     }
 
     /// The list of this version, and all that were proposed later.
-    pub fn quorum_rules_since(&self, version: i64) -> impl Iterator<Item = &QuorumRule> {
+    pub(super) fn quorum_rules_since(&self, version: i64) -> impl Iterator<Item = &QuorumRule> {
         let first = if self.quorum_rules.contains_key(&version) { version } else { 0 };
         self.quorum_rules.range(first..).map(|(_, quorum_rule)| quorum_rule)
     }
@@ -171,14 +171,14 @@ impl Ledger {
     }
 
     /// Whether a member could know `zxid` to be committed, even if no member has announced that yet.
-    pub fn may_be_committed(&self, zxid: i64) -> bool {
+    pub(super) fn may_be_committed(&self, zxid: i64) -> bool {
         let zxid = self.txn_zxid(zxid);
         self.lineage_contains(zxid, self.committed)
             && self.proposals.get(&zxid).is_some_and(|it| self.is_quorum(zxid, it.durable_on))
     }
 
     /// The tree's digest at `zxid`; `None` if no leader has proposed it.
-    pub fn digest(&self, zxid: i64) -> Option<i64> {
+    pub(super) fn digest(&self, zxid: i64) -> Option<i64> {
         match self.txn_zxid(zxid) {
             0 => Some(FRESH_DIGEST),
             zxid => self.proposals.get(&zxid).map(|proposal| proposal.digest),
@@ -187,7 +187,7 @@ impl Ledger {
 
     /// Records that `member` logs or proposes a transaction after `last`, and returns whether it is new. A zxid must
     /// have one body and one predecessor, and come from its epoch's leader (invariants 20, 21, 27).
-    pub fn on_proposal(&mut self, member: usize, last: i64, zxid: i64, body: &[u8]) -> Result<bool, Failure> {
+    pub(super) fn on_proposal(&mut self, member: usize, last: i64, zxid: i64, body: &[u8]) -> Result<bool, Failure> {
         if let Some(known) = self.proposals.get(&zxid) {
             if *known.body != *body {
                 return Err(violation!([20], "{zxid:#x} at member {member} differs from the proposal with that zxid"));
@@ -237,7 +237,7 @@ impl Ledger {
     }
 
     /// Records that a leader proposes, as `zxid`, to restore the state at zxid `backup`.
-    pub fn on_restore(&mut self, member: usize, zxid: i64, backup: i64, digest: i64) -> Result<(), Failure> {
+    pub(super) fn on_restore(&mut self, member: usize, zxid: i64, backup: i64, digest: i64) -> Result<(), Failure> {
         let leadership = self.leaders_by_epoch.get(&epoch_of(zxid)).filter(|leadership| leadership.member == member);
         let last = self.txn_zxid(zxid - 1);
         if leadership.is_none() || self.was_proposed(zxid) || !self.was_proposed(last) {
@@ -251,12 +251,12 @@ impl Ledger {
     }
 
     /// A standalone server has restarted without the transactions after `zxid`. Their zxids are free again.
-    pub fn forget_after(&mut self, zxid: i64) {
+    pub(super) fn forget_after(&mut self, zxid: i64) {
         self.proposals.split_off(&(zxid + 1));
     }
 
     /// The disk of `member` has a lineage that ends at `zxid`.
-    pub fn on_durable(&mut self, member: usize, zxid: i64) {
+    pub(super) fn on_durable(&mut self, member: usize, zxid: i64) {
         let mut zxid = self.txn_zxid(zxid);
         while let Some(proposal) = self.proposals.get_mut(&zxid) {
             // All earlier proposals of this lineage are marked already.
@@ -269,7 +269,7 @@ impl Ledger {
     }
 
     /// Records a NEWLEADER. An epoch must have one leader, which has all earlier commits (invariants 23, 26).
-    pub fn on_new_leader(&mut self, epoch: Epoch, leadership: Leadership) -> Result<(), Failure> {
+    pub(super) fn on_new_leader(&mut self, epoch: Epoch, leadership: Leadership) -> Result<(), Failure> {
         if let Some(known) = self.leaders_by_epoch.get(&epoch) {
             return match (known.member, known.incarnation) == (leadership.member, leadership.incarnation) {
                 true => Ok(()),
@@ -303,7 +303,7 @@ impl Ledger {
     }
 
     /// Records that `member` accepts `epoch`. It may count towards an epoch only once (invariant 23).
-    pub fn on_epoch_accepted(&mut self, epoch: Epoch, member: usize) -> Result<(), Failure> {
+    pub(super) fn on_epoch_accepted(&mut self, epoch: Epoch, member: usize) -> Result<(), Failure> {
         match self.counted_epoch_acks.insert((epoch, member)) {
             true => Ok(()),
             false => Err(violation!([23], "member {member} is counted twice for epoch {:#x}", epoch.0)),
@@ -311,7 +311,7 @@ impl Ledger {
     }
 
     /// The leader of `epoch` begins to serve. A quorum must have synchronized with it (invariant 23).
-    pub fn on_established(&mut self, epoch: Epoch) -> Result<Vec<Expired>, Failure> {
+    pub(super) fn on_established(&mut self, epoch: Epoch) -> Result<Vec<Expired>, Failure> {
         let Some(leadership) = self.leaders_by_epoch.get(&epoch).copied() else {
             return Err(violation!([28], "epoch {:#x} is established without a NEWLEADER", epoch.0));
         };
@@ -326,14 +326,14 @@ impl Ledger {
 
     /// Like `check_commit`, for a leader. A follower may commit earlier than its leader, once both have the write on
     /// disk.
-    pub fn check_leader_commit(&mut self, who: &str, zxid: i64) -> Result<Vec<Expired>, Failure> {
+    pub(super) fn check_leader_commit(&mut self, who: &str, zxid: i64) -> Result<Vec<Expired>, Failure> {
         self.committed_by_leader = self.committed_by_leader.max(self.txn_zxid(zxid));
         self.check_commit(who, zxid)
     }
 
     /// Checks and records that a member treats everything up to `zxid` as committed. Returns the sessions whose expiry
     /// is newly committed. `who` names the member in error messages.
-    pub fn check_commit(&mut self, who: &str, zxid: i64) -> Result<Vec<Expired>, Failure> {
+    pub(super) fn check_commit(&mut self, who: &str, zxid: i64) -> Result<Vec<Expired>, Failure> {
         let zxid = self.txn_zxid(zxid);
         if !self.was_proposed(zxid) {
             return Err(violation!([20], "{who} commits {zxid:#x}, which nobody proposed"));
@@ -387,7 +387,7 @@ impl Ledger {
 }
 
 /// The checkers keep zxids as plain numbers, as the wire has them.
-pub fn epoch_of(zxid: i64) -> Epoch {
+pub(super) fn epoch_of(zxid: i64) -> Epoch {
     Epoch::of(Zxid(zxid))
 }
 

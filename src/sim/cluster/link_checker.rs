@@ -14,7 +14,7 @@ use crate::failure::{Failure, violation};
 
 /// The true state of the sender's disk when it sends a packet.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct DiskState {
+pub(super) struct DiskState {
     pub member: usize,
     /// The incarnation of the member's process.
     pub incarnation: u32,
@@ -35,7 +35,7 @@ pub struct DiskState {
 
 /// What the checker has found in a leader's packets.
 #[derive(Default)]
-pub struct LeaderOutput {
+pub(super) struct LeaderOutput {
     /// Expired sessions whose end was committed.
     pub expired: Vec<Expired>,
     /// New transactions.
@@ -66,7 +66,7 @@ enum SyncPhase {
     UpToDate,
 }
 
-pub struct PeerLinkChecker {
+pub(super) struct PeerLinkChecker {
     phase: SyncPhase,
     observer: bool,
     epoch: Epoch,
@@ -82,7 +82,7 @@ pub struct PeerLinkChecker {
 }
 
 impl PeerLinkChecker {
-    pub fn new() -> PeerLinkChecker {
+    pub(super) fn new() -> PeerLinkChecker {
         PeerLinkChecker {
             phase: SyncPhase::Fresh,
             observer: false,
@@ -97,12 +97,12 @@ impl PeerLinkChecker {
     }
 
     /// The last zxid that the learner must have when it begins to serve clients; `None` if it may not serve yet.
-    pub fn committed_when_live(&self) -> Option<i64> {
+    pub(super) fn committed_when_live(&self) -> Option<i64> {
         (self.phase == SyncPhase::UpToDate).then_some(self.committed)
     }
 
     /// The leader sends bytes.
-    pub fn on_leader(
+    pub(super) fn on_leader(
         &mut self,
         bytes: &[u8],
         leader: &DiskState,
@@ -246,7 +246,7 @@ impl PeerLinkChecker {
 
     /// The learner sends bytes.
     /// Returns the session and xid of each forwarded request.
-    pub fn on_learner(
+    pub(super) fn on_learner(
         &mut self,
         bytes: &[u8],
         learner: &DiskState,

@@ -22,7 +22,7 @@ const BUSY_DISK_US: u64 = 2_000;
 
 /// The state of the liveness phase.
 #[derive(Default)]
-pub struct Liveness {
+pub(super) struct Liveness {
     /// The voters of the list that the operator has asked for last, as a set of bits.
     pub requested_voters_mask: u64,
     /// When the phase began; `None` while faults are still injected.
@@ -55,7 +55,7 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    pub fn faults_ended(&self) -> bool {
+    pub(super) fn faults_ended(&self) -> bool {
         self.began.is_some()
     }
 }

@@ -126,7 +126,7 @@ pub trait Machine: Sized {
 }
 
 /// A member's disk as its replica reads it.
-pub struct MemberMedia<'a> {
+pub(super) struct MemberMedia<'a> {
     pub disk: &'a Disk,
     pub epochs: &'a EpochFiles,
 }

@@ -23,7 +23,7 @@ use crate::rng::Rng;
 
 /// How a member stops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stop {
+pub(super) enum Stop {
     /// The process is killed. Its host keeps running, and resets the connections.
     Kill,
     /// The host sends nothing more, so the peers are not notified.
@@ -31,7 +31,7 @@ pub enum Stop {
 }
 
 /// A one-way message queue between a shard and the replica.
-pub struct Mailbox<T> {
+pub(super) struct Mailbox<T> {
     pub queue: VecDeque<T>,
     /// When the last queued message arrives. Later messages cannot overtake it.
     pub arrives: u64,
@@ -44,7 +44,7 @@ impl<T> Default for Mailbox<T> {
 }
 
 /// The running server of a member, from a boot to the next stop.
-pub struct Server<M> {
+pub(super) struct Server<M> {
     /// The replica, which runs Zab and writes the journal.
     pub machine: M,
     /// The shards, which serve the client connections.
@@ -72,7 +72,7 @@ pub struct Server<M> {
 }
 
 impl<M> Server<M> {
-    pub fn new(machine: M, shards: Vec<Shard>, applied: i64, serving: Serving) -> Server<M> {
+    pub(super) fn new(machine: M, shards: Vec<Shard>, applied: i64, serving: Serving) -> Server<M> {
         let count = shards.len();
         Server {
             machine,
@@ -91,14 +91,14 @@ impl<M> Server<M> {
         }
     }
 
-    pub fn replica_paused_until(&self) -> u64 {
+    pub(super) fn replica_paused_until(&self) -> u64 {
         self.paused_until.last().copied().unwrap_or(0)
     }
 }
 
 /// Both clocks of a member: the monotonic one runs a little fast or slow, the wall clock may show any time.
 #[derive(Clone, Debug)]
-pub struct Clock {
+pub(super) struct Clock {
     /// The monotonic clock at the start of the run. It differs, because members are not switched on together.
     offset_us: u64,
     /// The clock's rate. 1000 is exact.
@@ -118,7 +118,7 @@ impl Clock {
     }
 
     /// The member's clocks at the simulated time `simulated_us`, in microseconds.
-    pub fn now(&self, simulated_us: u64) -> Now {
+    pub(super) fn now(&self, simulated_us: u64) -> Now {
         let mono = self.offset_us
             + simulated_us / 1000 * self.drift_per_mille
             + simulated_us % 1000 * self.drift_per_mille / 1000;
@@ -130,11 +130,11 @@ impl Clock {
 }
 
 /// Parts in a thousand by which a clock may be slow or fast.
-pub const DRIFT_PER_MILLE: u64 = 10;
+pub(super) const DRIFT_PER_MILLE: u64 = 10;
 
 /// The faults that are planned for a member, or in force.
 #[derive(Default)]
-pub struct PendingFaults {
+pub(super) struct PendingFaults {
     /// How many more effects the member carries out before its power fails.
     pub effects_until_power_fails: Option<u64>,
     /// A fault for the middle of a synchronization or a change of leader.
@@ -155,7 +155,7 @@ pub struct PendingFaults {
     pub impersonated_at: [Option<u64>; 2],
 }
 
-pub struct Member<M> {
+pub(super) struct Member<M> {
     pub id: usize,
     /// Whether the member is a voter according to its own list of servers.
     pub votes: bool,
@@ -209,7 +209,7 @@ pub struct Member<M> {
 }
 
 impl<M> Member<M> {
-    pub fn new(id: usize, votes: bool, plan: &Plan, rng: &mut Rng) -> Member<M> {
+    pub(super) fn new(id: usize, votes: bool, plan: &Plan, rng: &mut Rng) -> Member<M> {
         Member {
             id,
             votes,
@@ -244,7 +244,7 @@ impl<M> Member<M> {
 
     /// Updates `first_segment` and `epochs` from the snapshot headers. This is also needed after a power failure,
     /// because a snapshot may have been renamed into place at the last moment.
-    pub fn read_snapshot_heads(&mut self) {
+    pub(super) fn read_snapshot_heads(&mut self) {
         self.first_segment = self.disk.snapshot_headers().map(|head| head.floor.0).max().unwrap_or(0);
         let current_headers = self.disk.snapshot_headers().filter(|head| head.floor.0 == self.first_segment);
         // A snapshot's epoch overrides a lower currentEpoch file.
@@ -252,7 +252,7 @@ impl<M> Member<M> {
     }
 
     /// The true state of the disk, against which the member's packets are checked.
-    pub fn disk_state(&self) -> DiskState {
+    pub(super) fn disk_state(&self) -> DiskState {
         DiskState {
             member: self.id,
             incarnation: self.incarnation,
@@ -267,12 +267,12 @@ impl<M> Member<M> {
     }
 
     /// Whether its power failed in the middle of a turn. Then it does nothing any more.
-    pub fn has_lost_power(&self) -> bool {
+    pub(super) fn has_lost_power(&self) -> bool {
         self.faults.effects_until_power_fails == Some(0)
     }
 
     /// Counts an effect. False if the power fails directly after it.
-    pub fn count_effect(&mut self) -> bool {
+    pub(super) fn count_effect(&mut self) -> bool {
         if let Some(targeted) = &mut self.faults.targeted {
             targeted.effects = targeted.effects.saturating_sub(1);
         }

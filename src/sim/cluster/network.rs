@@ -24,7 +24,7 @@ const SEGMENT_BYTES: usize = 1_460;
 
 /// A message to one end of a wire.
 #[derive(Debug)]
-pub enum OnWire {
+pub(super) enum OnWire {
     /// The other side has accepted the connection.
     Connected,
     Bytes(Vec<u8>),
@@ -35,7 +35,7 @@ pub enum OnWire {
 
 /// One end of a connection. It belongs to one incarnation of a member's process.
 #[derive(Debug)]
-pub struct End {
+pub(super) struct End {
     pub member: usize,
     pub incarnation: u32,
     pub link: LinkId,
@@ -57,7 +57,7 @@ pub struct End {
     departs_us: u64,
 }
 
-pub struct Wire {
+pub(super) struct Wire {
     pub port: PeerPort,
     /// End 0 has connected, and end 1 has accepted.
     pub ends: [End; 2],
@@ -70,13 +70,13 @@ pub struct Wire {
 
 impl Wire {
     /// Whether a learner uses this wire. Excludes a leader's probes of a quorum port, which send no bytes.
-    pub fn is_of_learner(&self) -> bool {
+    pub(super) fn is_of_learner(&self) -> bool {
         self.port != PeerPort::Election && self.has_carried_bytes
     }
 }
 
 #[derive(Default)]
-pub struct Network {
+pub(super) struct Network {
     pub wires: BTreeMap<u64, Wire>,
     wire_count: u64,
     /// How many outgoing connections each member has opened.
@@ -98,12 +98,12 @@ pub struct Network {
 }
 
 /// A scheduled delivery: (time in microseconds, wire, receiving end, message).
-pub type Scheduled = (u64, u64, usize, OnWire);
+pub(super) type Scheduled = (u64, u64, usize, OnWire);
 
 impl Network {
     /// A dialled connection reaches the other member. Returns the number of the new wire.
     /// The tuples are (member, incarnation, link id) and (member, incarnation).
-    pub fn connect(&mut self, port: PeerPort, initiator: (usize, u32, LinkId), called: (usize, u32)) -> u64 {
+    pub(super) fn connect(&mut self, port: PeerPort, initiator: (usize, u32, LinkId), called: (usize, u32)) -> u64 {
         self.sweep();
         self.wire_count += 1;
         *self.connect_counts.entry(initiator.0).or_default() += 1;
@@ -138,14 +138,14 @@ impl Network {
     }
 
     /// The link id for a connection that a member accepts.
-    pub fn next_accepted_link(&mut self) -> LinkId {
+    pub(super) fn next_accepted_link(&mut self) -> LinkId {
         self.accepted_count += 1;
         // Odd, because members choose even ids for their outgoing connections.
         LinkId(2 * self.accepted_count + 1)
     }
 
     /// The dialling end knows that its connection was accepted.
-    pub fn opened(&mut self, wire: u64) {
+    pub(super) fn opened(&mut self, wire: u64) {
         if let Some(initiator) = self.wires.get_mut(&wire).map(|wire| &mut wire.ends[0]) {
             initiator.open = true;
             self.ends.insert((initiator.member, initiator.link), (wire, 0));
@@ -153,11 +153,11 @@ impl Network {
     }
 
     /// The wire of a member's `link`, and the member's end.
-    pub fn find(&self, member: usize, link: LinkId) -> Option<(u64, usize)> {
+    pub(super) fn find(&self, member: usize, link: LinkId) -> Option<(u64, usize)> {
         self.ends.get(&(member, link)).copied()
     }
 
-    pub fn route(&self, from: usize, to: usize) -> Route {
+    pub(super) fn route(&self, from: usize, to: usize) -> Route {
         self.routes.get(&(from, to)).copied().unwrap_or_default()
     }
 
@@ -165,20 +165,20 @@ impl Network {
         self.wires.get(&wire).map(|it| self.route(it.ends[1 - to].member, it.ends[to].member)).unwrap_or_default()
     }
 
-    pub fn is_blocked(&self, wire: u64, to: usize) -> bool {
+    pub(super) fn is_blocked(&self, wire: u64, to: usize) -> bool {
         let path = self.wires.get(&wire).map(|wire| (wire.ends[1 - to].member, wire.ends[to].member));
         path.is_some_and(|path| self.blocked.contains(&path))
     }
 
     /// Whether bytes to this end are never acknowledged, because they or the acknowledgements do not arrive.
-    pub fn is_unacknowledged(&self, wire: u64, to: usize) -> bool {
+    pub(super) fn is_unacknowledged(&self, wire: u64, to: usize) -> bool {
         let dead = self.wires.get(&wire).is_some_and(|wire| wire.ends.iter().any(|end| end.dead));
         dead || self.is_blocked(wire, to) || self.is_blocked(wire, 1 - to)
     }
 
     /// Whether a path is blocked, a wire in use is dead, or one end of a learner's link has closed and the other has
     /// not noticed.
-    pub fn has_faults(&self) -> bool {
+    pub(super) fn has_faults(&self) -> bool {
         let is_gone = |wire: &Wire, end: &End| end.dead || (!end.open && wire.is_of_learner());
         let lost = |wire: &Wire| wire.ends.iter().any(|end| end.open) && wire.ends.iter().any(|end| is_gone(wire, end));
         !self.blocked.is_empty() || self.wires.values().any(lost)
@@ -186,7 +186,7 @@ impl Network {
 
     /// Sends bytes to the other end.
     /// `delay` is the typical latency in microseconds. The caller must schedule the returned deliveries.
-    pub fn send(
+    pub(super) fn send(
         &mut self,
         wire: u64,
         from: usize,
@@ -215,7 +215,7 @@ impl Network {
     }
 
     /// Schedules a connect, close or reset notification for an end, after all earlier messages.
-    pub fn notify_end(
+    pub(super) fn notify_end(
         &mut self,
         wire: u64,
         to: usize,
@@ -230,7 +230,7 @@ impl Network {
     }
 
     /// Closes an end. `sweep` later removes wires with two closed ends.
-    pub fn shut(&mut self, wire: u64, side: usize) {
+    pub(super) fn shut(&mut self, wire: u64, side: usize) {
         let Some(found) = self.wires.get_mut(&wire) else { return };
         let end = &mut found.ends[side];
         end.open = false;
@@ -239,14 +239,14 @@ impl Network {
     }
 
     /// Removes wires that no member has open, and that no member is dialling.
-    pub fn sweep(&mut self) {
+    pub(super) fn sweep(&mut self) {
         let connect_attempts = &self.connect_attempts;
         let is_awaited = |initiator: &End| connect_attempts.contains_key(&(initiator.member, initiator.link));
         self.wires.retain(|_, wire| wire.ends.iter().any(|end| end.open) || is_awaited(&wire.ends[0]));
     }
 
     /// Every wire with an open end at the member, and this end.
-    pub fn of_member(&self, member: usize) -> Vec<(u64, usize)> {
+    pub(super) fn of_member(&self, member: usize) -> Vec<(u64, usize)> {
         let ends = self.wires.iter().flat_map(|(id, wire)| (0..2).map(move |side| (*id, side, &wire.ends[side])));
         ends.filter(|(_, _, end)| end.member == member && end.open).map(|(id, side, _)| (id, side)).collect()
     }

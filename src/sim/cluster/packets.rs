@@ -5,50 +5,50 @@
 
 use ringkeeper_wire::codec::{Malformed, Reader};
 
-pub const REQUEST: i32 = 1;
-pub const PROPOSAL: i32 = 2;
-pub const ACK: i32 = 3;
-pub const COMMIT: i32 = 4;
-pub const PING: i32 = 5;
-pub const REVALIDATE: i32 = 6;
-pub const SYNC: i32 = 7;
-pub const INFORM: i32 = 8;
+pub(super) const REQUEST: i32 = 1;
+pub(super) const PROPOSAL: i32 = 2;
+pub(super) const ACK: i32 = 3;
+pub(super) const COMMIT: i32 = 4;
+pub(super) const PING: i32 = 5;
+pub(super) const REVALIDATE: i32 = 6;
+pub(super) const SYNC: i32 = 7;
+pub(super) const INFORM: i32 = 8;
 const COMMIT_AND_ACTIVATE: i32 = 9;
-pub const NEW_LEADER: i32 = 10;
-pub const FOLLOWER_INFO: i32 = 11;
-pub const UP_TO_DATE: i32 = 12;
-pub const DIFF: i32 = 13;
-pub const TRUNC: i32 = 14;
-pub const SNAP: i32 = 15;
-pub const OBSERVER_INFO: i32 = 16;
-pub const LEADER_INFO: i32 = 17;
-pub const ACK_EPOCH: i32 = 18;
+pub(super) const NEW_LEADER: i32 = 10;
+pub(super) const FOLLOWER_INFO: i32 = 11;
+pub(super) const UP_TO_DATE: i32 = 12;
+pub(super) const DIFF: i32 = 13;
+pub(super) const TRUNC: i32 = 14;
+pub(super) const SNAP: i32 = 15;
+pub(super) const OBSERVER_INFO: i32 = 16;
+pub(super) const LEADER_INFO: i32 = 17;
+pub(super) const ACK_EPOCH: i32 = 18;
 const INFORM_AND_ACTIVATE: i32 = 19;
 /// This and the following types are ringkeeper's extensions. The checks do not decode their bodies.
-pub const PREPARE: i32 = 1001;
-pub const HOMES: i32 = 1002;
-pub const ASK_FOR_NOTES: i32 = 1003;
-pub const NOTES: i32 = 1004;
-pub const TOUCHES: i32 = 1005;
-pub const DURABLE: i32 = 1006;
+pub(super) const PREPARE: i32 = 1001;
+pub(super) const HOMES: i32 = 1002;
+pub(super) const ASK_FOR_NOTES: i32 = 1003;
+pub(super) const NOTES: i32 = 1004;
+pub(super) const TOUCHES: i32 = 1005;
+pub(super) const DURABLE: i32 = 1006;
 
 /// The end of the snapshot in the stream: a string with its length in front.
 const SNAPSHOT_END: &[u8] = b"\0\0\0\x0aBenWasHere";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Packet {
+pub(super) struct Packet {
     pub kind: i32,
     pub zxid: i64,
     pub data: Option<Vec<u8>>,
 }
 
 impl Packet {
-    pub fn body(&self) -> &[u8] {
+    pub(super) fn body(&self) -> &[u8] {
         self.data.as_deref().unwrap_or_default()
     }
 
     /// The sessions in a learner's PING or REVALIDATE, with their timeouts in milliseconds.
-    pub fn touches(&self) -> Vec<(i64, i32)> {
+    pub(super) fn touches(&self) -> Vec<(i64, i32)> {
         let touch = |bytes: &[u8]| {
             let (id, timeout) = (bytes.first_chunk()?, bytes.last_chunk()?);
             Some((i64::from_be_bytes(*id), i32::from_be_bytes(*timeout)))
@@ -60,18 +60,18 @@ impl Packet {
 
 /// Splits a stream into packets.
 #[derive(Default)]
-pub struct PacketReader {
+pub(super) struct PacketReader {
     buffer: Vec<u8>,
     in_snapshot: bool,
 }
 
 impl PacketReader {
-    pub fn push(&mut self, bytes: &[u8]) {
+    pub(super) fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
     /// The next whole packet.
-    pub fn next(&mut self) -> Option<Packet> {
+    pub(super) fn next(&mut self) -> Option<Packet> {
         if self.in_snapshot {
             let found = self.buffer.windows(SNAPSHOT_END.len()).position(|window| window == SNAPSHOT_END);
             // Keep the last bytes, because they may be the start of `SNAPSHOT_END`.
@@ -96,7 +96,7 @@ impl PacketReader {
 
 /// The same packets, but without the sessions in PINGs. The bytes must be complete packets.
 /// A test uses this to inject the bug that a leader misses the activity of sessions.
-pub fn without_touches(bytes: &[u8]) -> Vec<u8> {
+pub(super) fn without_touches(bytes: &[u8]) -> Vec<u8> {
     let mut rewritten = Vec::new();
     let mut reader = Reader::new(bytes);
     while !reader.is_empty() {
@@ -131,12 +131,12 @@ fn read(r: &mut Reader<'_>) -> Result<Packet, Malformed> {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(super) mod tests {
     use ringkeeper_wire::codec::Writer;
 
     use super::*;
 
-    pub fn packet(kind: i32, zxid: i64, data: Option<&[u8]>) -> Vec<u8> {
+    pub(crate) fn packet(kind: i32, zxid: i64, data: Option<&[u8]>) -> Vec<u8> {
         let mut bytes = Vec::new();
         let mut w = Writer(&mut bytes);
         w.i32(kind);

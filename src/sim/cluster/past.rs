@@ -31,7 +31,7 @@ use crate::rng::Rng;
 const QUERIES_PER_MILLE: u64 = 12;
 const SWEEPS_PER_MILLE: u64 = 3;
 
-pub struct PastChecker {
+pub(super) struct PastChecker {
     rng: Rng,
     /// `QUERIES_PER_MILLE`, unless a scripted scenario changes it.
     pub(super) queries_per_mille: u64,
@@ -53,7 +53,7 @@ pub struct PastChecker {
 }
 
 impl PastChecker {
-    pub fn new(seed: u64) -> PastChecker {
+    pub(super) fn new(seed: u64) -> PastChecker {
         PastChecker {
             rng: Rng::new(seed ^ 0x9a57),
             queries_per_mille: QUERIES_PER_MILLE,

@@ -16,18 +16,18 @@ use super::{Sabotage, packets};
 use crate::failure::Failure;
 
 /// The ports of members: their addresses are `member-1:2888:3888` and so on.
-pub const QUORUM_PORT: u16 = 2888;
+pub(super) const QUORUM_PORT: u16 = 2888;
 /// The other quorum port that a `reconfig` may give to a member.
-pub const MOVED_QUORUM_PORT: u16 = 2889;
-pub const ELECTION_PORT: u16 = 3888;
-pub const OBSERVERS_PORT: u16 = 2191;
+pub(super) const MOVED_QUORUM_PORT: u16 = 2889;
+pub(super) const ELECTION_PORT: u16 = 3888;
+pub(super) const OBSERVERS_PORT: u16 = 2191;
 
 /// The time after which an unanswered connection attempt is repeated, in microseconds (Linux:
 /// net.ipv4.tcp_syn_linear_timeouts).
 const SYN_RETRY_US: u64 = 1_000_000;
 
 /// The name of a member's host.
-pub fn host(member: usize) -> String {
+pub(super) fn host(member: usize) -> String {
     format!("member-{}", member + 1)
 }
 

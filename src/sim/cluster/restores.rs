@@ -15,7 +15,7 @@ use crate::rng::Rng;
 
 /// A restore that a leader has accepted, and whose outcome it has not reported yet.
 #[derive(Clone, Copy)]
-pub struct Restoring {
+pub(super) struct Restoring {
     /// The zxid at which the backup was taken.
     backup: i64,
     /// The zxid with which the leader has proposed the restore.

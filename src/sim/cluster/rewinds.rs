@@ -11,7 +11,7 @@ use super::world::{Cluster, MemberEvent};
 use crate::failure::Failure;
 
 #[derive(Clone, Debug)]
-pub struct RewindUnderWay {
+pub(super) struct RewindUnderWay {
     /// The replica's request. `to` is the last zxid to keep, and `progress` describes the journal's new end.
     order: RewindOrder,
     /// The blocks to overwrite, or the reason why a rewind is impossible.

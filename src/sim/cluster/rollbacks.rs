@@ -13,7 +13,7 @@ use crate::failure::{Failure, violation};
 
 /// The state of a member whose disk has committed writes that no other member has.
 #[derive(Clone, Copy, Default)]
-pub struct LostWrites {
+pub(super) struct LostWrites {
     /// The member has reported the writes. From then on it knows that its lineage is not the ensemble's.
     is_reported: bool,
     /// Its files have got their second names.

@@ -8,7 +8,7 @@ use crate::rng::Rng;
 
 /// The network from one member to another. Each connection gets the full bandwidth.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Route {
+pub(super) struct Route {
     /// The one-way latency.
     pub delay_us: u64,
     pub bytes_per_ms: Option<u64>,
@@ -20,7 +20,7 @@ pub struct Route {
 
 impl Route {
     /// The time from a connection attempt until the other member accepts it.
-    pub fn dial_us(&self) -> u64 {
+    pub(super) fn dial_us(&self) -> u64 {
         // One trip for the SYN, and four more for TLS.
         self.delay_us * if self.has_tls { 5 } else { 1 }
     }

@@ -17,7 +17,7 @@ use crate::failure::{Failure, violation};
 const STEP_MAX_US: u64 = 150_000;
 
 /// What a member's replica has sent to its shards, and how long the member has received nothing from each peer.
-pub struct Serving {
+pub(super) struct Serving {
     /// The last zxid that was sent to each shard.
     pub(super) sent_zxid: Vec<i64>,
     /// Whether the member accepts all clients, and not only read-only clients.
@@ -31,7 +31,7 @@ pub struct Serving {
 }
 
 impl Serving {
-    pub fn new(shard_count: usize, member_count: usize, zxid: i64, now: u64) -> Serving {
+    pub(super) fn new(shard_count: usize, member_count: usize, zxid: i64, now: u64) -> Serving {
         let silent_us = vec![0; member_count];
         Serving {
             sent_zxid: vec![zxid; shard_count],
@@ -43,7 +43,7 @@ impl Serving {
         }
     }
 
-    pub fn on_received(&mut self, from: usize) {
+    pub(super) fn on_received(&mut self, from: usize) {
         self.silent_us[from] = 0;
     }
 }

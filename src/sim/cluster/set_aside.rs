@@ -9,7 +9,7 @@ use crate::failure::{Failure, violation};
 
 /// What a running server has asked its disk to keep.
 #[derive(Default)]
-pub struct KeptFiles {
+pub(super) struct KeptFiles {
     /// The data is set aside for a replacement that is neither complete nor cancelled.
     pub has_unused_copy: bool,
     has_linked_damaged: bool,

@@ -14,7 +14,7 @@ use crate::rng::Rng;
 
 const CONNECTIONS_MAX: usize = 4;
 
-pub struct SharedSession {
+pub(super) struct SharedSession {
     rng: Rng,
     /// The id of the shared session. While it is 0, new connections request a new session.
     session: i64,
@@ -34,7 +34,7 @@ struct SharedLink {
 }
 
 impl SharedSession {
-    pub fn new(seed: u64) -> SharedSession {
+    pub(super) fn new(seed: u64) -> SharedSession {
         SharedSession {
             rng: Rng::new(seed.rotate_left(32)),
             session: 0,

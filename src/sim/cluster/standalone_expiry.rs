@@ -45,14 +45,14 @@ struct LastTouch {
 
 /// The part of a server that is paused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Paused {
+pub(super) enum Paused {
     Shard,
     /// The replica, whose clock measures the silence, with or without the shards.
     Replica,
 }
 
 #[derive(Default)]
-pub struct StandaloneExpiryChecker {
+pub(super) struct StandaloneExpiryChecker {
     sessions: BTreeMap<i64, LastTouch>,
     /// The handshake times of new sessions that are not committed yet, by the faster clock, oldest first.
     opening: VecDeque<u64>,
@@ -79,7 +79,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// Records a pause of `micros` that starts now.
-    pub fn pause(&mut self, micros: u64, paused: Paused, now: u64) {
+    pub(super) fn pause(&mut self, micros: u64, paused: Paused, now: u64) {
         self.current_uncounted_us = if paused == Paused::Replica { micros.saturating_sub(PAUSE_COUNTED_US) } else { 0 };
         self.paused_us += micros;
         self.uncounted_us += self.current_uncounted_us;
@@ -87,7 +87,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// A fault keeps the journal from getting a segment until this time.
-    pub fn on_disk_full(&mut self, until: u64) {
+    pub(super) fn on_disk_full(&mut self, until: u64) {
         self.disk_full_until = self.disk_full_until.max(until + MARGIN_US);
     }
 
@@ -100,7 +100,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// The server starts, with these sessions.
-    pub fn begin(&mut self, live_sessions: impl Iterator<Item = (i64, i32)>, now: u64) {
+    pub(super) fn begin(&mut self, live_sessions: impl Iterator<Item = (i64, i32)>, now: u64) {
         self.wake(now);
         self.sessions.clear();
         self.opening.clear();
@@ -110,7 +110,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// Updates the tracked sessions to `live_sessions`, the (id, timeout in milliseconds) of all committed sessions.
-    pub fn count(&mut self, live_sessions: impl Iterator<Item = (i64, i32)>, now: u64) {
+    pub(super) fn count(&mut self, live_sessions: impl Iterator<Item = (i64, i32)>, now: u64) {
         let live_sessions: BTreeMap<i64, i32> = live_sessions.collect();
         self.sessions.retain(|session, _| live_sessions.contains_key(session));
         let (slow_clock_us, _) = self.clocks(now);
@@ -130,7 +130,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// A request that keeps the session alive has arrived, and nothing keeps the server from reading it.
-    pub fn on_request(&mut self, session: i64, now: u64) {
+    pub(super) fn on_request(&mut self, session: i64, now: u64) {
         let (_, fast_clock_us) = self.clocks(now);
         let Some(touch) = self.sessions.get_mut(&session) else { return };
         if fast_clock_us.saturating_sub(touch.fast_clock_us) >= touch.timeout_min_ms as u64 * 1000 {
@@ -140,7 +140,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// The server reads any bytes of the session, or a handshake for it.
-    pub fn on_read(&mut self, session: i64, now: u64) {
+    pub(super) fn on_read(&mut self, session: i64, now: u64) {
         let (slow_clock_us, _) = self.clocks(now);
         if let Some(touch) = self.sessions.get_mut(&session) {
             touch.slow_clock_us = touch.slow_clock_us.max(slow_clock_us);
@@ -148,7 +148,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// The replica takes a handshake.
-    pub fn on_connect(&mut self, connect: &Connect, now: u64) {
+    pub(super) fn on_connect(&mut self, connect: &Connect, now: u64) {
         let (_, fast_clock_us) = self.clocks(now);
         if connect.session == SessionId::NONE {
             self.opening.push_back(fast_clock_us);
@@ -160,7 +160,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// Records the negotiated timeout, unless the replica has processed a later handshake for the session.
-    pub fn on_granted(&mut self, session: i64, origin: Origin, timeout_ms: i32, now: u64) {
+    pub(super) fn on_granted(&mut self, session: i64, origin: Origin, timeout_ms: i32, now: u64) {
         self.on_read(session, now);
         let Some(touch) = self.sessions.get_mut(&session) else { return };
         if touch.latest.is_none_or(|latest| latest == origin) {
@@ -169,7 +169,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// Checks a session that the server expires.
-    pub fn check_expiry(&self, session: i64, now: u64) -> Result<(), Failure> {
+    pub(super) fn check_expiry(&self, session: i64, now: u64) -> Result<(), Failure> {
         let Some(touch) = self.sessions.get(&session) else { return Ok(()) };
         let (_, fast_clock_us) = self.clocks(now);
         let silent_us = fast_clock_us.saturating_sub(touch.fast_clock_us);
@@ -187,7 +187,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// Checks, while the server runs, that no session has been silent for too long.
-    pub fn check_overdue(&self, tick_ms: i32, now: u64) -> Result<(), Failure> {
+    pub(super) fn check_overdue(&self, tick_ms: i32, now: u64) -> Result<(), Failure> {
         let (slow_clock_us, _) = self.clocks(now);
         let slack_us = 2 * tick_ms as u64 * 1000 + MARGIN_US;
         for (session, touch) in &self.sessions {

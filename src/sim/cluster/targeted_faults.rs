@@ -12,7 +12,7 @@ use super::world::{Cluster, WorldEvent};
 use crate::failure::Failure;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum FaultKind {
+pub(super) enum FaultKind {
     Power,
     Links,
     Disk,
@@ -20,7 +20,7 @@ pub enum FaultKind {
 
 /// The planned fault of a member, and the number of effects before it.
 #[derive(Clone, Copy, Debug)]
-pub struct TargetedFault {
+pub(super) struct TargetedFault {
     pub effects: u64,
     pub kind: FaultKind,
 }

@@ -36,7 +36,7 @@ use crate::run::{Options, Violation};
 use crate::tls::TlsModel;
 
 #[derive(Debug)]
-pub enum WorldEvent {
+pub(super) enum WorldEvent {
     /// An event for a member. Ignored if the member has restarted since the event was scheduled.
     Member {
         member: usize,
@@ -146,7 +146,7 @@ pub enum WorldEvent {
 
 /// An event inside one member: a message between replica and shard, a disk operation, or a timer.
 #[derive(Clone, Debug)]
-pub enum MemberEvent {
+pub(super) enum MemberEvent {
     MailAtReplica {
         shard: usize,
     },
@@ -182,7 +182,7 @@ pub enum MemberEvent {
 }
 
 /// A client's connection to a member.
-pub struct Connection {
+pub(super) struct Connection {
     pub member: usize,
     pub link: Link,
     /// Whether the client still considers itself connected.

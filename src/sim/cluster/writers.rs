@@ -19,7 +19,7 @@ use crate::protocol::Op;
 const LOSS_STEPS: u64 = 16;
 
 #[derive(Default)]
-pub struct WriterFiles {
+pub(super) struct WriterFiles {
     files: Vec<Vec<u8>>,
     /// Whether notes may be appended to the last file. False after a loss or a restart.
     is_open: bool,

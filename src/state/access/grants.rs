@@ -28,7 +28,7 @@ fn sort_key(id: &Id) -> (usize, &str, &str) {
 }
 
 impl Grants {
-    pub fn new<'a>(entries: impl IntoIterator<Item = &'a Acl>) -> Grants {
+    pub(super) fn new<'a>(entries: impl IntoIterator<Item = &'a Acl>) -> Grants {
         let (mut world, mut named, mut networks) = (0, BTreeMap::new(), BTreeMap::new());
         for Acl { perms, id } in entries {
             match (&*id.scheme, &*id.id) {
@@ -44,7 +44,7 @@ impl Grants {
 
     /// Whether the requester has any of the `wanted` permissions.
     #[inline]
-    pub fn allow_any(&self, requester: &Requester<'_>, wanted: i32) -> bool {
+    pub(super) fn allow_any(&self, requester: &Requester<'_>, wanted: i32) -> bool {
         let has_grant = |id| {
             if self.named.len() <= LINEAR_SCAN_MAX {
                 return self.named.iter().any(|(entry, perms)| perms & wanted != 0 && sort_key(entry) == sort_key(id));

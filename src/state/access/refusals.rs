@@ -95,7 +95,7 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    pub fn add(
+    pub(super) fn add(
         &mut self,
         requester: &Requester<'_>,
         port: Port,
@@ -155,7 +155,7 @@ impl Refusals {
 
     /// Copies those refusals from `old` that `rules` would refuse too. The tables of the present and the candidate
     /// rules can hold the same request, so a second call skips what the first has copied.
-    pub fn inherit(
+    pub(super) fn inherit(
         &mut self,
         old: &Refusals,
         rules: &AccessRules,
@@ -239,14 +239,14 @@ impl Refusals {
     }
 
     /// Refusals get the time of the last tick, because reading the clock for each would slow the requests down.
-    pub fn on_tick(&mut self, now: WallMs) {
+    pub(super) fn on_tick(&mut self, now: WallMs) {
         if std::mem::replace(&mut self.now, now) == WallMs::default() {
             (self.table.since, self.table.rules_since) = (now, now);
             self.table.rows.iter_mut().for_each(|row| (row.first, row.last) = (now, now));
         }
     }
 
-    pub fn take_recent(&mut self) -> Option<(u64, Refusal)> {
+    pub(super) fn take_recent(&mut self) -> Option<(u64, Refusal)> {
         self.recent.take()
     }
 }

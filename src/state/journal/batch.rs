@@ -99,7 +99,7 @@ pub(super) struct SealedBatch {
 
 impl OpenBatch {
     /// An empty batch that follows `last_zxid`. If it is sealed without records, it is a marker.
-    pub fn new(mut buffer: Vec<u8>, last_zxid: Zxid) -> OpenBatch {
+    pub(super) fn new(mut buffer: Vec<u8>, last_zxid: Zxid) -> OpenBatch {
         buffer.clear();
         buffer.resize(HEADER_BYTES, 0);
         OpenBatch { bytes: buffer, first_zxid: last_zxid, last_zxid, record_headers: SmallVec::new() }
@@ -107,14 +107,19 @@ impl OpenBatch {
 
     /// The batch's length on disk, in bytes.
     #[inline]
-    pub fn disk_bytes(&self) -> usize {
+    pub(super) fn disk_bytes(&self) -> usize {
         self.bytes.len().next_multiple_of(limits::BLOCK_BYTES)
     }
 
     /// Adds a record. If the batch already has records and would exceed `bytes_max` on disk, returns a new batch with
     /// that record instead.
     #[must_use]
-    pub fn push(&mut self, zxid: Zxid, bytes_max: usize, encode: impl FnOnce(&mut Vec<u8>)) -> Option<OpenBatch> {
+    pub(super) fn push(
+        &mut self,
+        zxid: Zxid,
+        bytes_max: usize,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> Option<OpenBatch> {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; RECORD_HEADER_BYTES]);
         encode(&mut self.bytes);
@@ -143,12 +148,12 @@ impl OpenBatch {
     }
 
     /// Writes the header for this place in the chain, and pads the batch to whole blocks.
-    pub fn seal(self, place: &BatchPosition) -> SealedBatch {
+    pub(super) fn seal(self, place: &BatchPosition) -> SealedBatch {
         self.seal_as(FORMAT, place)
     }
 
     /// As [`OpenBatch::seal`], with another format number. A packed segment uses such a batch as its file header.
-    pub fn seal_as(mut self, format: u32, place: &BatchPosition) -> SealedBatch {
+    pub(super) fn seal_as(mut self, format: u32, place: &BatchPosition) -> SealedBatch {
         let mut header = BatchHeader {
             magic: MAGIC,
             format: U32::new(format),
@@ -175,7 +180,7 @@ impl OpenBatch {
 
 impl BatchHeader {
     /// All records from this batch on have a higher zxid than the returned one.
-    pub fn starts_after(&self) -> Zxid {
+    pub(super) fn starts_after(&self) -> Zxid {
         let first = self.first_zxid.get();
         Zxid(if self.record_count.get() == 0 { first } else { first.saturating_sub(1) })
     }
@@ -185,26 +190,26 @@ impl BatchHeader {
     }
 
     /// The header at the front of `bytes`, if there is one with a correct checksum.
-    pub fn read(bytes: &[u8]) -> Option<BatchHeader> {
+    pub(super) fn read(bytes: &[u8]) -> Option<BatchHeader> {
         let (header, _) = BatchHeader::read_from_prefix(bytes).ok()?;
         (header.magic == MAGIC && header.compute_crc() == header.header_crc.get()).then_some(header)
     }
 
-    pub fn segment(&self) -> SegmentId {
+    pub(super) fn segment(&self) -> SegmentId {
         SegmentId(self.segment.get())
     }
 
-    pub fn batch(&self) -> BatchId {
+    pub(super) fn batch(&self) -> BatchId {
         BatchId(self.batch.get())
     }
 
     /// The batch's length on disk, in bytes.
-    pub fn disk_bytes(&self) -> usize {
+    pub(super) fn disk_bytes(&self) -> usize {
         (HEADER_BYTES + self.payload_bytes.get() as usize).next_multiple_of(limits::BLOCK_BYTES)
     }
 
     /// Checks every byte of the payload; `bytes` starts with this header.
-    pub fn check_payload(&self, bytes: &[u8]) -> Result<(), PayloadError> {
+    pub(super) fn check_payload(&self, bytes: &[u8]) -> Result<(), PayloadError> {
         let mut crc = 0;
         let mut count = 0u32;
         for record in self.records(bytes)? {
@@ -222,7 +227,7 @@ impl BatchHeader {
     }
 
     /// The record bodies of a payload that [`BatchHeader::check_payload`] has passed.
-    pub fn bodies<'a>(&self, bytes: &'a [u8]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub(super) fn bodies<'a>(&self, bytes: &'a [u8]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         self.records(bytes).into_iter().flatten().filter_map(Result::ok).map(|(_, body)| body)
     }
 

@@ -48,12 +48,12 @@ pub(super) struct ListedParent {
 }
 
 impl ListedParent {
-    pub fn new(path: ParentPath, names: Names, version: Version) -> ListedParent {
+    pub(super) fn new(path: ParentPath, names: Names, version: Version) -> ListedParent {
         let changes = VecDeque::new();
         ListedParent { path, names, version, changes, change_bytes: 0, backlog: None, expires: Instant(0) }
     }
 
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         let names = match &self.names {
             Names::Sorting(sorting) => sorting.memory,
             Names::Sorted(names) => names.memory(),
@@ -62,7 +62,7 @@ impl ListedParent {
     }
 
     /// The names, if they are sorted and up to date.
-    pub fn current(&self) -> Option<&Arc<SortedNames>> {
+    pub(super) fn current(&self) -> Option<&Arc<SortedNames>> {
         match &self.names {
             Names::Sorted(names) if self.changes.is_empty() => Some(names),
             _ => None,
@@ -71,7 +71,7 @@ impl ListedParent {
 
     /// Queues a change, and returns its memory.
     #[inline]
-    pub fn queue_change(&mut self, name: &[u8], exists: bool, version: Version) -> usize {
+    pub(super) fn queue_change(&mut self, name: &[u8], exists: bool, version: Version) -> usize {
         self.changes.push_back(NameChange { name: name.into(), exists, version });
         self.change_bytes += CHANGE_BYTES + name.len();
         CHANGE_BYTES + name.len()
@@ -80,18 +80,18 @@ impl ListedParent {
     /// Whether to drop this entry, because sorting again would be cheaper than applying the queue. That is assumed at
     /// about one queued change for every two names. An entry that a request waits for is kept.
     #[inline]
-    pub fn is_cheaper_to_resort(&self) -> bool {
+    pub(super) fn is_cheaper_to_resort(&self) -> bool {
         matches!(&self.names, Names::Sorted(names) if self.changes.len() > LOOK_AHEAD + names.count() / 2)
             && !self.is_awaited()
     }
 
     #[inline]
-    pub fn is_awaited(&self) -> bool {
+    pub(super) fn is_awaited(&self) -> bool {
         self.backlog.is_some()
     }
 
     /// Replaces the names by another shard's, which must not be older than `self.version`.
-    pub fn adopt(&mut self, version: Version, names: Arc<SortedNames>) {
+    pub(super) fn adopt(&mut self, version: Version, names: Arc<SortedNames>) {
         (self.version, self.names) = (version, Names::Sorted(names));
         while let Some(change) = self.changes.pop_front_if(|change| change.version <= version) {
             self.change_bytes -= CHANGE_BYTES + change.name.len();
@@ -99,7 +99,7 @@ impl ListedParent {
     }
 
     /// Sorts names or applies queued changes, until the work budget `slice` is used up.
-    pub fn advance(&mut self, slice: &mut Slice) {
+    pub(super) fn advance(&mut self, slice: &mut Slice) {
         match &mut self.names {
             Names::Sorting(sorting) => {
                 if let Some(names) = sorting.advance(slice) {

@@ -203,19 +203,19 @@ pub(super) struct Appender {
 }
 
 impl Appender {
-    pub fn new(piece_bytes: usize) -> Appender {
+    pub(super) fn new(piece_bytes: usize) -> Appender {
         let closed = SortedNames { pieces: Vec::new(), count: 0, bytes: 0, piece_bytes };
         Appender { closed, open: NamePiece::default() }
     }
 
-    pub fn push(&mut self, name: &[u8]) {
+    pub(super) fn push(&mut self, name: &[u8]) {
         if self.open.bytes.len() + LENGTH_BYTES + name.len() > self.closed.piece_bytes {
             self.close();
         }
         self.open.push(name);
     }
 
-    pub fn push_piece(&mut self, piece: Arc<NamePiece>) {
+    pub(super) fn push_piece(&mut self, piece: Arc<NamePiece>) {
         self.close();
         self.add(piece);
     }
@@ -234,7 +234,7 @@ impl Appender {
         }
     }
 
-    pub fn finish(&mut self) -> SortedNames {
+    pub(super) fn finish(&mut self) -> SortedNames {
         self.close();
         std::mem::replace(self, Appender::new(self.closed.piece_bytes)).closed
     }

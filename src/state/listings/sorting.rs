@@ -29,7 +29,7 @@ pub(super) struct Sorting {
 }
 
 impl Sorting {
-    pub fn begin(tree: &Tree, parent: &Node<'_>, slice: &mut Slice) -> Sorting {
+    pub(super) fn begin(tree: &Tree, parent: &Node<'_>, slice: &mut Slice) -> Sorting {
         let mut sorting = Sorting {
             unread: None,
             sorted_lists: Vec::new(),
@@ -53,7 +53,7 @@ impl Sorting {
     }
 
     /// Does one slice of work. Returns the names when they are completely sorted.
-    pub fn advance(&mut self, slice: &mut Slice) -> Option<SortedNames> {
+    pub(super) fn advance(&mut self, slice: &mut Slice) -> Option<SortedNames> {
         if let Some(mut listing) = self.unread.take()
             && let names @ [_, ..] = &listing.next_names(slice.budget, Slice::BYTES)[..]
         {

@@ -125,12 +125,12 @@ const COMMON_BYTES: usize = FORMAT_1_HEADER_BYTES - TAIL_BYTES;
 const TAIL_BYTES: usize = 8;
 
 impl FileHeader {
-    pub fn compute_crc(&self) -> u32 {
+    pub(super) fn compute_crc(&self) -> u32 {
         crc32c::crc32c(&self.as_bytes()[..size_of::<FileHeader>() - 4])
     }
 
     /// Reads a header of format 1. Returns it, and whether its checksum is right.
-    pub fn from_format_1(bytes: &[u8; FORMAT_1_HEADER_BYTES]) -> (FileHeader, bool) {
+    pub(super) fn from_format_1(bytes: &[u8; FORMAT_1_HEADER_BYTES]) -> (FileHeader, bool) {
         let mut header = FileHeader::new_zeroed();
         let all = header.as_mut_bytes();
         all[..COMMON_BYTES].copy_from_slice(&bytes[..COMMON_BYTES]);
@@ -142,7 +142,7 @@ impl FileHeader {
 }
 
 impl ChunkHeader {
-    pub fn compute_crc(&self, file_crc: u32) -> u32 {
+    pub(super) fn compute_crc(&self, file_crc: u32) -> u32 {
         crc32c::crc32c_append(file_crc, &self.as_bytes()[..size_of::<ChunkHeader>() - 4])
     }
 }

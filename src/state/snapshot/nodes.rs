@@ -21,7 +21,7 @@ pub trait Decoder {
 pub type Decoded = Result<Nodes, SnapshotError>;
 
 /// Decodes on the caller's thread.
-pub struct AtOnce;
+pub(super) struct AtOnce;
 
 impl Decoder for AtOnce {
     fn exchange(&mut self, chunk: NodeChunk) -> Option<Decoded> {

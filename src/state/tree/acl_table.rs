@@ -45,7 +45,7 @@ fn stored_bytes(list: &[Acl]) -> u64 {
 }
 
 impl AclTable {
-    pub fn new(secret: HashSecret) -> AclTable {
+    pub(super) fn new(secret: HashSecret) -> AclTable {
         AclTable {
             entries: BTreeMap::new(),
             hash: KeyedHash::new(secret),
@@ -58,42 +58,42 @@ impl AclTable {
         }
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    pub fn stored_bytes(&self) -> u64 {
+    pub(super) fn stored_bytes(&self) -> u64 {
         self.stored_bytes
     }
 
-    pub fn list_count(&self) -> u64 {
+    pub(super) fn list_count(&self) -> u64 {
         self.entries.len() as u64
     }
 
-    pub fn list(&self, id: AclId) -> &AclList {
+    pub(super) fn list(&self, id: AclId) -> &AclList {
         if id == AclId::OPEN {
             return &self.open;
         }
         self.entries.get(&id).map_or(&self.deny_all, |entry| &entry.list)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (AclId, &AclList)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (AclId, &AclList)> {
         self.entries.iter().map(|(id, entry)| (*id, &entry.list))
     }
 
-    pub fn entry(&self, id: AclId) -> Option<&InternedAcl> {
+    pub(super) fn entry(&self, id: AclId) -> Option<&InternedAcl> {
         self.entries.get(&id)
     }
 
     /// The id of a list that is in the table, or is open to everybody. An empty list means open.
-    pub fn id_of(&self, list: &[Acl]) -> Option<AclId> {
+    pub(super) fn id_of(&self, list: &[Acl]) -> Option<AclId> {
         if list.is_empty() || std::ptr::eq(list, &ringkeeper_wire::base::OPEN_ACL) || *list == *self.open {
             return Some(AclId::OPEN);
         }
         self.ids.find(self.hash.of(list), |id| *self.entries[id].list == *list).copied()
     }
 
-    pub fn fresh_id(&self) -> AclId {
+    pub(super) fn fresh_id(&self) -> AclId {
         let mut id = self.next;
         while id == AclId::OPEN.0 || self.entries.contains_key(&AclId(id)) {
             id = id.wrapping_add(1);
@@ -102,22 +102,22 @@ impl AclTable {
     }
 
     /// Sets the counter that [`AclTable::fresh_id`] starts from; returns the one before.
-    pub fn set_next(&mut self, next: u32) -> u32 {
+    pub(super) fn set_next(&mut self, next: u32) -> u32 {
         std::mem::replace(&mut self.next, next)
     }
 
-    pub fn next(&self) -> u32 {
+    pub(super) fn next(&self) -> u32 {
         self.next
     }
 
     /// Reserves an id, so that it is not assigned to a new list. A znode from a fuzzy snapshot may use an id that the
     /// table lacks, and must not get an unrelated list through it.
-    pub fn reserve_id(&mut self, id: AclId) {
+    pub(super) fn reserve_id(&mut self, id: AclId) {
         self.next = self.next.max(id.0.wrapping_add(1));
     }
 
     /// Inserts or replaces the entry for `id`. `None` removes it.
-    pub fn set(&mut self, id: AclId, entry: Option<InternedAcl>) {
+    pub(super) fn set(&mut self, id: AclId, entry: Option<InternedAcl>) {
         match entry {
             Some(entry) => {
                 if self.entries.get(&id).is_some_and(|before| before.list != entry.list) {
@@ -150,13 +150,13 @@ impl AclTable {
     }
 
     /// Changes the number of a list's users. Returns the new number; `None` for an unknown id.
-    pub fn add_refs(&mut self, id: AclId, delta: i64) -> Option<u64> {
+    pub(super) fn add_refs(&mut self, id: AclId, delta: i64) -> Option<u64> {
         let entry = self.entries.get_mut(&id)?;
         entry.ref_count = entry.ref_count.saturating_add_signed(delta);
         Some(entry.ref_count)
     }
 
-    pub fn remove_unused(&mut self) {
+    pub(super) fn remove_unused(&mut self) {
         let unused: Vec<AclId> = self.entries.iter().filter(|(_, e)| e.ref_count == 0).map(|(id, _)| *id).collect();
         for id in unused {
             self.set(id, None);

@@ -40,19 +40,19 @@ impl Default for HashBuffer {
 }
 
 impl Digests {
-    pub fn sum(&self) -> i64 {
+    pub(super) fn sum(&self) -> i64 {
         self.sum
     }
 
     /// The slot's part of the digest. Always 0 in a shard's tree.
     #[inline]
-    pub fn part(&self, slot: u32) -> u32 {
+    pub(super) fn part(&self, slot: u32) -> u32 {
         self.parts.get((slot / CHUNK) as usize).map_or(0, |chunk| chunk[(slot % CHUNK) as usize])
     }
 
     /// Replaces the slot's part, and updates the sum.
     #[inline(always)]
-    pub fn put(&mut self, slot: u32, part: u32) {
+    pub(super) fn put(&mut self, slot: u32, part: u32) {
         let (chunk, at) = ((slot / CHUNK) as usize, (slot % CHUNK) as usize);
         if self.parts.len() <= chunk {
             self.grow(chunk + 1);
@@ -68,7 +68,7 @@ impl Digests {
 
     /// Recomputes the part for a new znode, or a new version of a znode.
     #[inline(always)]
-    pub fn update_znode(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
+    pub(super) fn update_znode(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
         if !self.content_hashers.is_empty() {
             self.content_hashers.remove(&slot);
         }
@@ -77,7 +77,7 @@ impl Digests {
     }
 
     /// Recomputes the part after only pzxid and cversion have changed.
-    pub fn update_stat(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
+    pub(super) fn update_stat(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
         let part = if node.content().len() < LARGE_ZNODE_BYTES || !is_in_digest(node) {
             part_of(self.empty_hasher.clone(), &mut self.buffer, node, pzxid, cversion)
         } else {
@@ -89,7 +89,7 @@ impl Digests {
     }
 
     /// Removes the part of a deleted znode.
-    pub fn remove_znode(&mut self, slot: u32) {
+    pub(super) fn remove_znode(&mut self, slot: u32) {
         if !self.content_hashers.is_empty() {
             self.content_hashers.remove(&slot);
         }
@@ -97,7 +97,7 @@ impl Digests {
     }
 
     /// Memory taken, in bytes.
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.parts.iter().map(|chunk| size_of_val(&**chunk)).sum()
     }
 }

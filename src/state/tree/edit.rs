@@ -54,7 +54,7 @@ pub(super) struct Undo {
 const RETAINED_CAPACITY: usize = 4096;
 
 impl Undo {
-    pub fn has_savepoint(&self) -> bool {
+    pub(super) fn has_savepoint(&self) -> bool {
         self.savepoint.is_some()
     }
 

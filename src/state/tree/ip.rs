@@ -34,7 +34,7 @@ impl Address {
 pub(crate) struct Network(Address, u32);
 
 impl Network {
-    pub fn parse(text: &str) -> Option<Network> {
+    pub(crate) fn parse(text: &str) -> Option<Network> {
         let (address, bits) = match text.split_once('/') {
             Some((address, bits)) => (Address::parse(address)?, Some(bits)),
             None => (Address::parse(text)?, None),
@@ -46,7 +46,7 @@ impl Network {
         (bits <= address.width).then_some(Network(address, bits))
     }
 
-    pub fn contains(&self, ip: IpAddr) -> bool {
+    pub(crate) fn contains(&self, ip: IpAddr) -> bool {
         self.has(match ip.to_canonical() {
             IpAddr::V4(ip) => Address { bits: u128::from(ip.to_bits()) << 96, width: 32 },
             IpAddr::V6(ip) => Address { bits: ip.to_bits(), width: 128 },
@@ -69,12 +69,12 @@ pub(super) struct Caller(Address);
 
 impl Caller {
     /// `None` if the address cannot be parsed. It then matches no network.
-    pub fn new(address: &str) -> Option<Caller> {
+    pub(super) fn new(address: &str) -> Option<Caller> {
         Address::parse(address).map(Caller)
     }
 
     /// Whether the address is in the network. A network that cannot be parsed has no addresses.
-    pub fn is_in(&self, network: &str) -> bool {
+    pub(super) fn is_in(&self, network: &str) -> bool {
         Network::parse(network).is_some_and(|network| network.has(self.0))
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct LongValues(BTreeSet<(usize, u32)>);
 impl LongValues {
     /// Records a change of a value's length. `before` is 0 for a create, and `after` is 0 for a delete.
     #[inline(always)]
-    pub fn on_resized(&mut self, slot: u32, before: usize, after: usize) {
+    pub(super) fn on_resized(&mut self, slot: u32, before: usize, after: usize) {
         if before.max(after) >= LONG_BYTES {
             self.update(slot, before, after);
         }

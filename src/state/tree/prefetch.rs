@@ -40,7 +40,7 @@ pub(super) struct Prefetched {
 }
 
 impl Prefetched {
-    pub fn new() -> Prefetched {
+    pub(super) fn new() -> Prefetched {
         Prefetched { slots: [const { Cell::new(0) }; PREFETCHED], next: Cell::new(0), end: Cell::new(0) }
     }
 
@@ -57,7 +57,7 @@ impl Prefetched {
     /// Returns the first of the next few hints that matches. If none matches, the prediction was wrong, and all hints
     /// are dropped.
     #[inline(always)]
-    pub fn take(&self, is_right: impl Fn(u32) -> bool) -> Option<u32> {
+    pub(super) fn take(&self, is_right: impl Fn(u32) -> bool) -> Option<u32> {
         let (first, end) = (self.next.get(), self.end.get());
         for at in first..end.min(first + HINTS_TRIED_MAX) {
             let slot = self.slots[at].get();
@@ -182,7 +182,7 @@ impl Tree {
 impl Slab {
     /// Prefetches the znodes in at most [`PREFETCHED`] slots.
     #[inline]
-    pub fn prefetch(&self, slots: impl Iterator<Item = u32>) {
+    pub(super) fn prefetch(&self, slots: impl Iterator<Item = u32>) {
         let mut nodes = [None; PREFETCHED];
         let count = nodes.iter_mut().zip(slots).map(|(node, slot)| *node = self.at(slot).node.as_ref()).count();
         prefetch_znodes(&nodes[..count]);

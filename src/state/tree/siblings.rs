@@ -45,7 +45,7 @@ impl Shortcuts {
     /// The znode goes before all children from earlier transactions, so their `next` links do not change. A long read
     /// that is still following those links ([`ReadPoint`](super::ReadPoint)) relies on that.
     #[inline(always)]
-    pub fn insert(&mut self, slab: &mut Slab, slot: u32, czxid: Zxid, parent: u32) {
+    pub(super) fn insert(&mut self, slab: &mut Slab, slot: u32, czxid: Zxid, parent: u32) {
         let next = slab.link_sibling(slot, parent, NIL);
         if next != NIL && slab.at(next).znode().czxid() == czxid {
             self.move_back(slab, slot, parent, next);

@@ -66,7 +66,7 @@ impl ChildState {
 
 impl Slot {
     /// A znode that is in no list yet.
-    pub fn new(node: Znode, parent: u32) -> Slot {
+    pub(super) fn new(node: Znode, parent: u32) -> Slot {
         Slot { node: Some(node), next: NIL, prev: NIL, parent, child_state: NIL }
     }
 
@@ -83,7 +83,7 @@ impl Slot {
 
     /// The znode of a slot in use.
     #[inline]
-    pub fn znode(&self) -> &Znode {
+    pub(super) fn znode(&self) -> &Znode {
         self.node.as_ref().expect("a slot in use")
     }
 }
@@ -116,13 +116,13 @@ pub struct Offer {
 pub(super) struct FrozenSlots(Vec<Arc<Chunk>>);
 
 impl FrozenSlots {
-    pub fn at(&self, slot: u32) -> &Slot {
+    pub(super) fn at(&self, slot: u32) -> &Slot {
         &self.0[(slot / CHUNK) as usize][(slot % CHUNK) as usize]
     }
 }
 
 impl Slab {
-    pub fn new() -> Slab {
+    pub(super) fn new() -> Slab {
         Slab {
             chunks: Vec::new(),
             end: 0,
@@ -135,18 +135,18 @@ impl Slab {
     }
 
     /// One past the highest slot ever used.
-    pub fn end(&self) -> u32 {
+    pub(super) fn end(&self) -> u32 {
         self.end
     }
 
     /// The memory in bytes, including chunks that are shared with other trees.
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.chunks.len() * CHUNK as usize * size_of::<Slot>()
             + self.child_states.len() * CHILD_STATES_PER_CHUNK as usize * size_of::<ChildState>()
     }
 
     /// The slot after `at` in a pre-order walk of the subtree `top`. `None` at the end.
-    pub fn next_in_preorder(&self, top: u32, mut at: u32) -> Option<u32> {
+    pub(super) fn next_in_preorder(&self, top: u32, mut at: u32) -> Option<u32> {
         let child = self.child_state(self.at(at)).first_child;
         if child != NIL {
             return Some(child);
@@ -162,21 +162,21 @@ impl Slab {
     }
 
     /// Takes a copy-on-write snapshot of the slots.
-    pub fn freeze(&self) -> FrozenSlots {
+    pub(super) fn freeze(&self) -> FrozenSlots {
         FrozenSlots(self.chunks.clone())
     }
 
     /// Call after a create, with the value that [`Slab::end`] had before it. If the create took the first slot of a new
     /// chunk, the previous chunk is full, and is returned for the shards to share.
     #[inline]
-    pub fn offer(&self, end_before: u32) -> Option<Offer> {
+    pub(super) fn offer(&self, end_before: u32) -> Option<Offer> {
         let started_chunk = end_before.is_multiple_of(CHUNK) && self.end > end_before;
         let number = (end_before / CHUNK).checked_sub(1).filter(|_| started_chunk)?;
         Some(Offer { number, chunk: self.chunks[number as usize].clone() })
     }
 
     /// Replaces this tree's chunk by the offered chunk, if their content is the same.
-    pub fn accept(&mut self, offer: &Offer) {
+    pub(super) fn accept(&mut self, offer: &Offer) {
         if let Some(own) = self.chunks.get_mut(offer.number as usize)
             && own.iter().zip(offer.chunk.iter()).all(|(own, other)| own.is_same(other))
         {
@@ -184,21 +184,21 @@ impl Slab {
         }
     }
 
-    pub fn used_count(&self) -> usize {
+    pub(super) fn used_count(&self) -> usize {
         self.used_count as usize
     }
 
-    pub fn parents(&self) -> u64 {
+    pub(super) fn parents(&self) -> u64 {
         u64::from(self.parent_count)
     }
 
     #[inline]
-    pub fn at(&self, slot: u32) -> &Slot {
+    pub(super) fn at(&self, slot: u32) -> &Slot {
         &self.chunks[(slot / CHUNK) as usize][(slot % CHUNK) as usize]
     }
 
     #[inline]
-    pub fn at_mut(&mut self, slot: u32) -> &mut Slot {
+    pub(super) fn at_mut(&mut self, slot: u32) -> &mut Slot {
         let chunk = &mut self.chunks[(slot / CHUNK) as usize];
         if !chunk.is_unique() {
             unshare(chunk);
@@ -208,13 +208,13 @@ impl Slab {
 
     /// Whether a change of the slot has to copy its chunk first.
     #[inline]
-    pub fn is_shared(&self, slot: u32) -> bool {
+    pub(super) fn is_shared(&self, slot: u32) -> bool {
         !self.chunks[(slot / CHUNK) as usize].is_unique()
     }
 
     /// The fields of the slot's znode that its children change.
     #[inline]
-    pub fn child_state(&self, slot: &Slot) -> ChildState {
+    pub(super) fn child_state(&self, slot: &Slot) -> ChildState {
         match slot.child_state {
             NIL => ChildState::of_leaf(slot.znode().czxid()),
             index => {
@@ -224,7 +224,7 @@ impl Slab {
     }
 
     /// As [`Slab::child_state`], but mutable. Allocates the record if the znode has none.
-    pub fn child_state_mut(&mut self, slot: u32) -> &mut ChildState {
+    pub(super) fn child_state_mut(&mut self, slot: u32) -> &mut ChildState {
         let mut index = self.at(slot).child_state;
         if index == NIL {
             index = self.new_child_state(ChildState::of_leaf(self.at(slot).znode().czxid()));
@@ -254,7 +254,7 @@ impl Slab {
 
     /// Sets pzxid and cversion. A znode that never had a child needs no record for them. Returns the old values if they
     /// differ.
-    pub fn set_stat(&mut self, slot: u32, pzxid: Zxid, cversion: i32) -> Option<(Zxid, i32)> {
+    pub(super) fn set_stat(&mut self, slot: u32, pzxid: Zxid, cversion: i32) -> Option<(Zxid, i32)> {
         let old = self.child_state(self.at(slot));
         if (old.pzxid, old.cversion) == (pzxid, cversion) {
             return None;
@@ -267,7 +267,7 @@ impl Slab {
 
     /// Links a znode into its parent's list after `prev`, or at the front if `prev` is `NIL`. Returns the next sibling.
     #[inline(always)]
-    pub fn link_sibling(&mut self, slot: u32, parent: u32, prev: u32) -> u32 {
+    pub(super) fn link_sibling(&mut self, slot: u32, parent: u32, prev: u32) -> u32 {
         let child_state = self.child_state_mut(parent);
         child_state.num_children += 1;
         let next = match prev {
@@ -283,7 +283,7 @@ impl Slab {
     }
 
     /// Adds `znodes` and `bytes` of data, which may be negative, to the totals of `parent` and all its ancestors.
-    pub fn add_to_ancestor_totals(&mut self, parent: u32, znodes: i32, bytes: i64) {
+    pub(super) fn add_to_ancestor_totals(&mut self, parent: u32, znodes: i32, bytes: i64) {
         let mut at = parent;
         while at != NIL {
             let &Slot { child_state, parent, .. } = self.at(at);
@@ -295,7 +295,7 @@ impl Slab {
     }
 
     /// Computes `descendant_count` and `bytes_below` for all znodes of a newly loaded tree.
-    pub fn compute_descendant_totals(&mut self) {
+    pub(super) fn compute_descendant_totals(&mut self) {
         for at in 0..self.end {
             let (parent, bytes) = (self.at(at).parent, self.at(at).znode().data_len());
             if parent != NIL {
@@ -324,7 +324,7 @@ impl Slab {
 
     /// Allocates a slot, the most recently freed one first. It stays empty until its `node` is set.
     #[inline]
-    pub fn allocate(&mut self) -> u32 {
+    pub(super) fn allocate(&mut self) -> u32 {
         self.used_count += 1;
         if self.first_free != NIL {
             let slot = self.first_free;
@@ -342,7 +342,7 @@ impl Slab {
     }
 
     /// Frees a slot and its `ChildState`, and returns the slot's old content.
-    pub fn free_slot(&mut self, slot: u32) -> Slot {
+    pub(super) fn free_slot(&mut self, slot: u32) -> Slot {
         let free = std::mem::replace(&mut self.first_free, slot);
         self.used_count -= 1;
         let mut old = std::mem::replace(self.at_mut(slot), Slot::vacant(free));

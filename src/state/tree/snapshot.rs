@@ -38,7 +38,7 @@ pub(super) struct SnapshotWalk {
 
 impl SnapshotWalk {
     /// Saves the slot's znode before it changes, if the walk has not been there.
-    pub fn save_for_snapshot(&mut self, slot: u32, slab: &Slab) {
+    pub(super) fn save_for_snapshot(&mut self, slot: u32, slab: &Slab) {
         if slot < self.next || slot >= self.end {
             return;
         }

@@ -22,7 +22,7 @@ enum Line {
 impl ConfigText {
     /// Reads the entries of `KRB5_CONFIG`. As in the library, an entry may be a directory, and a missing file counts as
     /// empty. An unreadable file counts as empty too, but only if `has_other` is set or another entry is readable.
-    pub fn read_all(paths: &[PathBuf], mut has_other: bool) -> Result<Vec<ConfigText>, String> {
+    pub(super) fn read_all(paths: &[PathBuf], mut has_other: bool) -> Result<Vec<ConfigText>, String> {
         let mut unreadable = None;
         let mut read = |path: &PathBuf| match read_bytes(path) {
             Ok(bytes) => {
@@ -41,7 +41,7 @@ impl ConfigText {
     }
 
     /// Whether any file has a line for this key.
-    pub fn sets(&self, key: &str) -> bool {
+    pub(super) fn sets(&self, key: &str) -> bool {
         self.0.iter().any(|line| match line {
             Line::Plain(text) => text.split_once('=').is_some_and(|(name, _)| name.trim() == key),
             Line::Include(file) => file.sets(key),
@@ -49,7 +49,7 @@ impl ConfigText {
     }
 
     /// Copies the files into memory. The included files are appended to `included`, and must outlive the result.
-    pub fn copy(&self, included: &mut Vec<MemoryFile>) -> Result<MemoryFile, String> {
+    pub(super) fn copy(&self, included: &mut Vec<MemoryFile>) -> Result<MemoryFile, String> {
         let mut text = String::new();
         for line in &self.0 {
             match line {

@@ -141,7 +141,7 @@ pub(super) struct Calls {
 
 impl Calls {
     /// Loads the library once. Errors: as [`Calls::load`].
-    pub fn get() -> Result<&'static Calls, String> {
+    pub(super) fn get() -> Result<&'static Calls, String> {
         static CALLS: LazyLock<Result<Calls, String>> = LazyLock::new(Calls::load);
         CALLS.as_ref().map_err(String::clone)
     }
@@ -298,7 +298,7 @@ impl Calls {
     }
 
     /// The realm that names without one are in, by `krb5.conf`.
-    pub fn default_realm(&self) -> Option<String> {
+    pub(super) fn default_realm(&self) -> Option<String> {
         self.with_kerberos(|context| self.default_realm_in(context))
     }
 
@@ -315,7 +315,7 @@ impl Calls {
     }
 
     /// Parses the configuration in `files`, which colons separate. Errors: the library's text.
-    pub fn policy(&self, files: &str) -> Result<Policy, String> {
+    pub(super) fn policy(&self, files: &str) -> Result<Policy, String> {
         const ALLOW_MODULE: c_int = 1;
         let files = files.split(':').map(CString::new).collect::<Result<Vec<_>, _>>().map_err(|it| it.to_string())?;
         let files = Vec::from_iter(files.iter().map(|it| it.as_ptr()).chain([std::ptr::null()]));
@@ -344,7 +344,7 @@ impl Calls {
     }
 
     /// The realm that the section `domain_realm` of `krb5.conf` gives this host.
-    pub fn realm_of(&self, host: &str) -> Option<String> {
+    pub(super) fn realm_of(&self, host: &str) -> Option<String> {
         let host = CString::new(host).ok()?;
         // SAFETY: on success the library has made a list of at least one string, which is copied before it is given back.
         let realm = self.with_kerberos(|context| unsafe {
@@ -359,7 +359,7 @@ impl Calls {
     }
 
     /// A ticket cache in memory outlives its credentials, until it is destroyed.
-    pub fn destroy_cache(&self, name: &str) {
+    pub(super) fn destroy_cache(&self, name: &str) {
         self.with_kerberos(|context| {
             let (name, mut cache) = (CString::new(name).ok()?, null_mut());
             // SAFETY: the cache is written on success, and destroying it also frees the handle.
@@ -419,7 +419,11 @@ unsafe impl Sync for Credential {}
 
 impl Credential {
     /// `store`: the names of keytabs and caches. A caller without a valid ticket waits for the KDC here.
-    pub fn acquire(principal: Option<&str>, usage: Usage, store: &[(&CStr, &str)]) -> Result<Credential, LoginError> {
+    pub(super) fn acquire(
+        principal: Option<&str>,
+        usage: Usage,
+        store: &[(&CStr, &str)],
+    ) -> Result<Credential, LoginError> {
         const PREAUTH_FAILED: u32 = -1_765_328_360_i32 as u32;
         const INITIATE: c_int = 1;
         const ACCEPT: c_int = 2;
@@ -458,7 +462,7 @@ impl Credential {
     }
 
     /// The owner of a caller's tickets. Errors: there is no valid ticket.
-    pub fn principal(&self) -> Result<String, String> {
+    pub(super) fn principal(&self) -> Result<String, String> {
         let (mut minor, mut name, mut seconds) = (0, Owned::none(self.calls.release_name), 0);
         // SAFETY: all pointers are valid during the call; the null arguments are optional.
         let status = unsafe {
@@ -469,7 +473,7 @@ impl Credential {
     }
 
     /// Takes a caller's token. It may read files.
-    pub fn accept(&self, context: &mut Context, token: &[u8]) -> Result<Accepted, String> {
+    pub(super) fn accept(&self, context: &mut Context, token: &[u8]) -> Result<Accepted, String> {
         const CONTINUES: u32 = 1;
         let (mut minor, mut name, mut answer) = (0, Owned::none(self.calls.release_name), Buffer::EMPTY);
         // SAFETY: all pointers are valid during the call, and the context is the library's own, or null.
@@ -494,7 +498,7 @@ impl Credential {
     }
 
     /// Begins a login at the principal `service`. It waits for the KDC, unless the cache has a valid ticket for it.
-    pub fn initiate(&self, service: &str) -> Result<Initiated, String> {
+    pub(super) fn initiate(&self, service: &str) -> Result<Initiated, String> {
         const INTEGRITY: u32 = 32;
         let (calls, service) = (self.calls, self.calls.name(service)?);
         let (mut minor, mut context, mut token, mut valid_seconds) = (0, Context::new(calls), Buffer::EMPTY, 0);

@@ -21,14 +21,14 @@ use crate::status::ask;
 const APACHE_DEFAULT_MAXBUFFER: u64 = 0xfffff;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct AdminAddress {
+pub(crate) struct AdminAddress {
     /// `http://`, `https://`, or empty.
     pub scheme: &'static str,
     pub at: PeerAddress,
 }
 
 impl AdminAddress {
-    pub fn parse_list(list: &str) -> Result<Vec<AdminAddress>, String> {
+    pub(crate) fn parse_list(list: &str) -> Result<Vec<AdminAddress>, String> {
         let ports = Vec::from_iter(list.split(',').map(str::trim).filter(|port| !port.is_empty()));
         if ports.is_empty() {
             return Err("--admin names no admin port".to_owned());
@@ -36,18 +36,18 @@ impl AdminAddress {
         ports.into_iter().map(AdminAddress::parse).collect()
     }
 
-    pub fn parse(text: &str) -> Result<AdminAddress, String> {
+    pub(crate) fn parse(text: &str) -> Result<AdminAddress, String> {
         let scheme = ["http://", "https://"].into_iter().find(|it| text.starts_with(it)).unwrap_or_default();
         Ok(AdminAddress { scheme, at: parse_address(text[scheme.len()..].trim_end_matches('/'), http::ADMIN_PORT)? })
     }
 
-    pub fn with_default_port(host: &str) -> AdminAddress {
+    pub(crate) fn with_default_port(host: &str) -> AdminAddress {
         AdminAddress { scheme: "", at: PeerAddress { host: host.to_owned(), port: http::ADMIN_PORT } }
     }
 
     /// Converts an address that this server has reported into an address that works from here.
     /// If a remote server reports `localhost`, it means its own host.
-    pub fn resolve_reported(&self, reported: PeerAddress) -> AdminAddress {
+    pub(crate) fn resolve_reported(&self, reported: PeerAddress) -> AdminAddress {
         let is_remote_localhost = http::is_on_this_host(&reported) && !http::is_on_this_host(&self.at);
         AdminAddress {
             scheme: self.scheme,
@@ -55,7 +55,7 @@ impl AdminAddress {
         }
     }
 
-    pub fn with_host(&self, host: &str) -> AdminAddress {
+    pub(crate) fn with_host(&self, host: &str) -> AdminAddress {
         AdminAddress { scheme: self.scheme, at: PeerAddress { host: host.to_owned(), port: self.at.port } }
     }
 }
@@ -68,7 +68,7 @@ impl fmt::Display for AdminAddress {
 
 /// What a server reports about itself on its admin port.
 #[derive(Clone, Debug, Default)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// `None` for a standalone server, and for an Apache ZooKeeper server without a leader.
     pub id: Option<ServerId>,
     /// The ensemble's member list.
@@ -105,14 +105,14 @@ pub struct Identity {
 }
 
 /// Reads the field `missing_writes` of an answer.
-pub fn missing_writes(answer: &Value) -> Option<MissingWrites> {
+pub(crate) fn missing_writes(answer: &Value) -> Option<MissingWrites> {
     let zxid = |name: &str| parse_hex(answer["missing_writes"][name].as_str()?).map(Zxid);
     Some(MissingWrites { after: zxid("after")?, through: zxid("through")? })
 }
 
 impl Identity {
     /// Probes the port with `GET /member`, or with ZooKeeper's AdminServer commands if it does not have that path.
-    pub fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, String> {
+    pub(crate) fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, String> {
         let anonymous = Options { login: None, ..options.clone() };
         let route = || match ask::get(&anonymous, admin, "/member")? {
             answer if answer["ready"].is_boolean() => Ok(Identity::of(&answer, options.tls.is_some())),
@@ -191,20 +191,20 @@ impl Identity {
     }
 
     /// Whether this server is `member`. Also compares the election port, because ensembles on one host may share ids.
-    pub fn is_member(&self, member: &Member) -> bool {
+    pub(crate) fn is_member(&self, member: &Member) -> bool {
         self.id == Some(member.id) && member.addresses.iter().any(|it| Some(it.election_port) == self.election_port)
     }
 
     /// Whether this server could be `member`, going by its member list.
     /// Apache ZooKeeper and release 0.1 report no id while they have no leader.
-    pub fn may_be_member(&self, member: &Member) -> bool {
+    pub(crate) fn may_be_member(&self, member: &Member) -> bool {
         let own = self.list.as_ref().and_then(|list| list.members.get(&member.id));
         self.id.is_none() && own.is_some_and(|own| own.election_addresses() == member.election_addresses())
     }
 }
 
 /// Replaces `0.0.0.0`, which a server may have in its own `server.N` line, with the `host` at which it was reached.
-pub fn replace_wildcard_host(mut list: View, host: &str) -> View {
+pub(crate) fn replace_wildcard_host(mut list: View, host: &str) -> View {
     let addresses = list.members.values_mut().flat_map(|member| &mut member.addresses);
     for address in addresses.filter(|it| it.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())) {
         host.clone_into(&mut address.host);

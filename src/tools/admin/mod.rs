@@ -7,11 +7,11 @@ mod same_ensemble;
 
 use std::time::Duration;
 
-pub use identity::{AdminAddress, Identity, missing_writes, replace_wildcard_host};
+pub(crate) use identity::{AdminAddress, Identity, missing_writes, replace_wildcard_host};
 use ringkeeper_client::roll::at_once;
 use ringkeeper_client::{Error, Options, http};
 use ringkeeper_wire::base::PeerAddress;
-pub use same_ensemble::{check_same_ensemble, check_without_session};
+pub(crate) use same_ensemble::{check_same_ensemble, check_without_session};
 
 /// The time that a port gets to answer a probe. A member gets the same time to learn of a new session.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -19,7 +19,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const LOCAL_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options for a probe: no login, and a short timeout.
-pub fn probe_options(options: &Options) -> Options {
+pub(crate) fn probe_options(options: &Options) -> Options {
     Options { login: None, connect_timeout: options.connect_timeout.min(PROBE_TIMEOUT), ..options.clone() }
 }
 
@@ -52,7 +52,7 @@ fn local_808n_address(server: &PeerAddress) -> Option<AdminAddress> {
 ///
 /// For a local server such as `localhost:2182`, port 8082 is considered too. It is chosen if its server has the client
 /// port 2182, and the server at port 8080 does not.
-pub fn guess(options: &Options, server: &PeerAddress) -> AdminAddress {
+pub(crate) fn guess(options: &Options, server: &PeerAddress) -> AdminAddress {
     let usual = AdminAddress::with_default_port(&server.host);
     let options =
         Options { connect_timeout: options.connect_timeout.min(LOCAL_PROBE_TIMEOUT), ..probe_options(options) };
@@ -61,7 +61,7 @@ pub fn guess(options: &Options, server: &PeerAddress) -> AdminAddress {
     local_808n_address(server).filter(|numbered| !has_client_port(&usual) && has_client_port(numbered)).unwrap_or(usual)
 }
 
-pub struct AdminPorts {
+pub(crate) struct AdminPorts {
     pub addresses: Vec<AdminAddress>,
     /// True without `--admin`. A guessed port may belong to another program or server, which must not get the password.
     pub is_guess: bool,
@@ -69,7 +69,7 @@ pub struct AdminPorts {
 
 impl AdminPorts {
     /// `list`: the value of `--admin`.
-    pub fn new(options: &Options, list: Option<&str>) -> Result<AdminPorts, String> {
+    pub(crate) fn new(options: &Options, list: Option<&str>) -> Result<AdminPorts, String> {
         let usual = || Ok(options.servers.iter().map(|server| guess(options, server)).collect());
         let mut addresses = list.map_or_else(usual, AdminAddress::parse_list)?;
         addresses.dedup();
@@ -78,7 +78,7 @@ impl AdminPorts {
 
     /// Identifies the server at `address`. Fails if it does not answer, or if a guessed port belongs to a server that
     /// is not in `--server`.
-    pub fn probe(&self, options: &Options, address: &AdminAddress) -> Result<Identity, String> {
+    pub(crate) fn probe(&self, options: &Options, address: &AdminAddress) -> Result<Identity, String> {
         let identity = Identity::ask(&probe_options(options), address)?;
         match &identity.client_ports[..] {
             ports @ [port, ..] if self.is_guess && !options.servers.iter().any(|it| ports.contains(&it.port)) => Err(
@@ -89,7 +89,7 @@ impl AdminPorts {
     }
 
     /// Chooses the port to use. Prefers a ringkeeper server that is ready, then any ringkeeper server, then any server.
-    pub fn choose(&self, options: &Options) -> Result<AdminAddress, String> {
+    pub(crate) fn choose(&self, options: &Options) -> Result<AdminAddress, String> {
         if let Some(only) = self.single_explicit_address() {
             return Ok(only.clone());
         }
@@ -126,7 +126,7 @@ impl AdminPorts {
     }
 
     /// Finds the reachable admin ports of the other members in the ensemble of `first`. Ready members come first.
-    pub fn others(&self, options: &Options, first: &AdminAddress) -> Vec<AdminAddress> {
+    pub(crate) fn others(&self, options: &Options, first: &AdminAddress) -> Vec<AdminAddress> {
         let identity = Identity::ask(&probe_options(options), first).unwrap_or_default();
         self.others_than(options, first, identity)
     }

@@ -17,7 +17,7 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// Checks that the member at `admin` knows the client's session, and returns the ensemble's identity.
 /// Such a member also has every transaction that was committed before the session was created.
-pub fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Result<Provenance, String> {
+pub(crate) fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Result<Provenance, String> {
     let (status, options) = (client.status(), &probe_options(client.options()));
     let (identity, began) = (Identity::ask(options, admin)?, Instant::now());
     let server = status.server.as_ref().unwrap_or(&options.servers[0]);
@@ -53,7 +53,7 @@ pub fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Result<Prov
 }
 
 /// The same check for a command that has no session. Opens a temporary session if possible.
-pub fn check_without_session(options: &Options, admin: &AdminAddress) -> Result<Provenance, String> {
+pub(crate) fn check_without_session(options: &Options, admin: &AdminAddress) -> Result<Provenance, String> {
     let options = &Options { chroot: String::new(), ..probe_options(options) };
     match Client::connect_in_order(options) {
         Ok(client) => check_same_ensemble(&client, admin),

@@ -22,7 +22,7 @@ use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::records::utc;
 use crate::shell::text::plural;
 
-pub struct Contents {
+pub(crate) struct Contents {
     pub tree: Tree,
     /// Each session's timeout in milliseconds.
     sessions: BTreeMap<SessionId, i32>,
@@ -39,7 +39,7 @@ pub struct Contents {
 
 impl Contents {
     /// Loads one snapshot; `-` is standard input. Errors: it is truncated or damaged.
-    pub fn load(path: &Path) -> Outcome<Contents> {
+    pub(crate) fn load(path: &Path) -> Outcome<Contents> {
         Contents::read(path).or_code("RK7011")
     }
 
@@ -65,7 +65,7 @@ impl Contents {
     }
 
     /// Fails if the digest of the loaded tree differs from the digest that the server recorded.
-    pub fn compare_digests(&self) -> Outcome {
+    pub(crate) fn compare_digests(&self) -> Outcome {
         match self.recorded_digest {
             Some(recorded_digest) if recorded_digest != self.tree.digest() => Err(CommandError::new(
                 "RK7012",
@@ -81,7 +81,7 @@ impl Contents {
     }
 
     /// Applies the next transaction. After an error the tree may be inconsistent, and must be discarded.
-    pub fn apply(&mut self, entry: &Entry<'_>) -> Result<(), String> {
+    pub(crate) fn apply(&mut self, entry: &Entry<'_>) -> Result<(), String> {
         let (zxid, session) = (entry.header.zxid, entry.header.session);
         if !self.zxid.is_logged_before(zxid) {
             return Err(format!("transaction {zxid} cannot follow {}", self.zxid));
@@ -104,7 +104,7 @@ impl Contents {
     }
 
     /// Encodes the state as a snapshot. Errors: those of `write`.
-    pub fn write(&self, mut write: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    pub(crate) fn write(&self, mut write: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut state = Frozen::new(&self.tree, self.sessions.iter().map(|(id, timeout)| (*id, *timeout)), self.zxid);
         // Stores the ensemble's identity and name in the snapshot.
         self.ensemble.add_to(&mut state, &self.tree);
@@ -118,7 +118,7 @@ impl Contents {
     }
 
     /// The length of the snapshot.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let mut bytes = 0;
         let counted = self.write(|piece| {
             bytes += piece.len() as u64;
@@ -129,7 +129,7 @@ impl Contents {
     }
 
     /// Returns `top` and `depth` levels of descendants, parents first. Empty if `top` does not exist.
-    pub fn subtree(&self, top: &str, depth: Option<u32>) -> Vec<Znode> {
+    pub(crate) fn subtree(&self, top: &str, depth: Option<u32>) -> Vec<Znode> {
         let (mut to_visit, mut znodes) = (vec![(top.to_owned(), 0)], Vec::new());
         while let Some((path, level)) = to_visit.pop()
             && let Some(node) = self.tree.get(&path)
@@ -146,12 +146,12 @@ impl Contents {
     }
 
     /// Describes this state for messages, as in `zxid 0x1f (2026-12-25T03:47:58.123Z)`.
-    pub fn zxid_and_time(&self) -> String {
+    pub(crate) fn zxid_and_time(&self) -> String {
         format!("zxid {}{}", self.zxid, self.time.map(|time| format!(" ({})", utc(time))).unwrap_or_default())
     }
 
     /// The newest modification time of any znode.
-    pub fn last_write(&self) -> Option<WallMs> {
+    pub(crate) fn last_write(&self) -> Option<WallMs> {
         let (mut znodes, mut last) = (self.tree.image(), WallMs(0));
         while let Some(node) = znodes.next_znode() {
             last = last.max(node.znode.mtime());

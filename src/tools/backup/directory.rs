@@ -22,19 +22,19 @@ use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::records::utc;
 
 /// The error code for a backup that is intact, but does not cover the requested moment.
-pub const NOT_COVERED: &str = "RK7018";
+pub(super) const NOT_COVERED: &str = "RK7018";
 
 /// The clocks of two members may differ by this much without causing a warning.
 const CLOCK_SKEW_MAX_MS: i64 = 5000;
 
 #[derive(Clone, Copy)]
-pub struct Part<'a> {
+pub(super) struct Part<'a> {
     pub directory: &'a Path,
     pub number: u64,
 }
 
 /// The result of loading a part's snapshot and applying its log.
-pub struct Replayed {
+pub(super) struct Replayed {
     pub start: LogHeader,
     pub contents: Contents,
     pub transactions: u64,
@@ -47,7 +47,7 @@ pub struct Replayed {
 }
 
 /// The files that end with `.extension`, oldest first.
-pub fn list_parts<'a>(directory: &'a Path, extension: &str) -> io::Result<Vec<Part<'a>>> {
+pub(super) fn list_parts<'a>(directory: &'a Path, extension: &str) -> io::Result<Vec<Part<'a>>> {
     let mut parts = Vec::new();
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();
@@ -64,7 +64,7 @@ fn damaged(path: &Path, why: impl Display) -> CommandError {
 }
 
 /// Lists the parts, oldest first. Fails if there are none.
-pub fn parts(directory: &Path) -> Outcome<Vec<Part<'_>>> {
+pub(super) fn parts(directory: &Path) -> Outcome<Vec<Part<'_>>> {
     match list_parts(directory, "log").map_err(with_path(directory))? {
         parts if parts.is_empty() => {
             Err(damaged(directory, "this directory contains no backup from `backup save --follow`"))
@@ -74,7 +74,7 @@ pub fn parts(directory: &Path) -> Outcome<Vec<Part<'_>>> {
 }
 
 /// Warns if the newest snapshot has no log. Such a snapshot is ignored, so a restore may give an older state.
-pub fn lone_snapshot_warning(directory: &Path) -> Result<Option<String>, String> {
+pub(super) fn lone_snapshot_warning(directory: &Path) -> Result<Option<String>, String> {
     let lone =
         list_parts(directory, "snapshot").map_err(with_path(directory))?.pop().filter(|part| !part.log().exists());
     Ok(lone.map(|part| {
@@ -87,32 +87,32 @@ pub fn lone_snapshot_warning(directory: &Path) -> Result<Option<String>, String>
 }
 
 impl Part<'_> {
-    pub fn snapshot(&self) -> PathBuf {
+    pub(super) fn snapshot(&self) -> PathBuf {
         self.directory.join(format!("{:08}.snapshot", self.number))
     }
 
-    pub fn log(&self) -> PathBuf {
+    pub(super) fn log(&self) -> PathBuf {
         self.directory.join(format!("{:08}.log", self.number))
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         [self.snapshot(), self.log()].iter().flat_map(fs::metadata).map(|found| found.len()).sum()
     }
 
-    pub fn open(&self) -> Outcome<LogReader<BufReader<Metered<File>>>> {
+    pub(super) fn open(&self) -> Outcome<LogReader<BufReader<Metered<File>>>> {
         let path = self.log();
         let file = File::open(&path).map_err(with_path(&path))?;
         let meter = Meter::new(format!("reading {}", path.display()), file.metadata().ok().map(|it| it.len()));
         LogReader::open(BufReader::new(Metered(file, meter))).map_err(|why| damaged(&path, why))
     }
 
-    pub fn header(&self) -> Outcome<LogHeader> {
+    pub(super) fn header(&self) -> Outcome<LogHeader> {
         Ok(self.open()?.start)
     }
 
     /// Loads the snapshot and applies the log, up to `until` or to the first damaged or incomplete frame. Every digest
     /// is compared.
-    pub fn replay(&self, until: Option<Moment>) -> Outcome<Replayed> {
+    pub(super) fn replay(&self, until: Option<Moment>) -> Outcome<Replayed> {
         let mut log = self.open()?;
         let (start, mut contents) = (log.start, Contents::load(&self.snapshot())?);
         contents.compare_digests().about(self.snapshot().display())?;
@@ -179,7 +179,7 @@ impl Replayed {
             }
     }
 
-    pub fn clock_warning(&self) -> Option<String> {
+    pub(super) fn clock_warning(&self) -> Option<String> {
         let (from, to) = self.clock_jump?;
         Some(format!(
             "the servers' clock went back from {} to {}; to restore a state in that interval, give a zxid",
@@ -190,11 +190,11 @@ impl Replayed {
 }
 
 impl LogHeader {
-    pub fn zxid_and_time(&self) -> String {
+    pub(super) fn zxid_and_time(&self) -> String {
         format!("zxid {} ({})", self.zxid, utc(self.time))
     }
 
-    pub fn is_at_or_before(&self, moment: Moment) -> bool {
+    pub(super) fn is_at_or_before(&self, moment: Moment) -> bool {
         match moment {
             Moment::Time(time) => self.time <= time,
             Moment::Zxid(zxid) => self.zxid <= zxid,
@@ -203,7 +203,7 @@ impl LogHeader {
 }
 
 /// Returns the state at `moment`, or the newest state. Fails unless the backup certainly covers that moment.
-pub fn state_at(directory: &Path, moment: Option<Moment>) -> Outcome<Contents> {
+pub(super) fn state_at(directory: &Path, moment: Option<Moment>) -> Outcome<Contents> {
     lone_snapshot_warning(directory)?.inspect(|warning| print_stderr(warning));
     let parts = parts(directory)?;
     let Some(moment) = moment else { return newest(&parts) };

@@ -53,7 +53,7 @@ const FULL_ANSWER_BYTES: usize = 1 << 20;
 const PARTS_MIN: usize = 2;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct FollowArgs {
+pub(super) struct FollowArgs {
     /// With --follow: the minimum retention time
     #[arg(long, default_value = "7d", value_parser = parse_duration, value_name = "TIME")]
     keep: Duration,
@@ -115,7 +115,7 @@ enum Stop {
 }
 
 /// Runs until a fatal error, and returns it.
-pub fn run(directory: &Path, limits: &FollowArgs, members: Members) -> CommandError {
+pub(super) fn run(directory: &Path, limits: &FollowArgs, members: Members) -> CommandError {
     let _lock = match lock(directory) {
         Ok(lock) => lock,
         Err(why) => return with_path(directory)(why).into(),

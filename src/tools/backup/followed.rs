@@ -11,28 +11,28 @@ use ringkeeper_wire::codec::txn::{Entry, TxnHeader};
 
 use super::directory::{Part, list_parts, parts, state_at};
 use super::log::{Frame, LogError, entries};
-pub use super::verify::directory as describe;
+pub(crate) use super::verify::directory as describe;
 use super::with_path;
 use crate::error::{CommandError, Outcome};
 
 /// Whether `path` is the directory of a continuous backup.
-pub fn is_continuous_backup(path: &Path) -> bool {
+pub(crate) fn is_continuous_backup(path: &Path) -> bool {
     list_parts(path, "log").is_ok_and(|parts| parts.iter().any(|part| part.snapshot().exists()))
 }
 
-pub fn newest_tree(directory: &Path) -> Outcome<Tree> {
+pub(crate) fn newest_tree(directory: &Path) -> Outcome<Tree> {
     Ok(state_at(directory, None)?.tree)
 }
 
 /// Returns the subtree at `top` as it was at the moment `at`, or in the newest state.
-pub fn past(directory: &Path, top: &str, at: Option<Moment>, depth: Option<u32>) -> Outcome<Past> {
+pub(crate) fn past(directory: &Path, top: &str, at: Option<Moment>, depth: Option<u32>) -> Outcome<Past> {
     let contents = state_at(directory, at)?;
     let (znodes, time) = (contents.subtree(top, depth), contents.time.unwrap_or_default());
     Ok(Past { zxid: contents.zxid, time, znodes, hidden: Vec::new(), known: Known::default() })
 }
 
 /// Visits all readable transactions, oldest first. Afterwards fails if any log was damaged.
-pub fn each_transaction(directory: &Path, visit: &mut dyn FnMut(&Entry<'_>)) -> Outcome {
+pub(crate) fn each_transaction(directory: &Path, visit: &mut dyn FnMut(&Entry<'_>)) -> Outcome {
     let errors = Vec::from_iter(parts(directory)?.iter().filter_map(|part| each_of(part, visit).err()));
     CommandError::join(errors, "; ").map_or(Ok(()), Err)
 }
@@ -61,7 +61,7 @@ fn is_after(header: &TxnHeader, moment: Moment) -> bool {
 /// `wanted` changes. The caller cuts off the excess.
 ///
 /// `known` in the result says how far back the search went, and has caveats about missing changes.
-pub fn changes(directory: &Path, query: &Query, wanted: usize) -> Outcome<Changes> {
+pub(crate) fn changes(directory: &Path, query: &Query, wanted: usize) -> Outcome<Changes> {
     let (mut changes, mut known, mut unlisted) = (Vec::new(), Known::default(), None);
     for (at, part) in parts(directory)?.iter().enumerate().rev() {
         let (mut found, mut ends) = (Vec::new(), UnlistedEnds::default());

@@ -28,7 +28,7 @@ const TIME: u8 = 3;
 
 /// The header of a log. It describes the snapshot that the log continues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogHeader {
+pub(super) struct LogHeader {
     pub zxid: Zxid,
     pub time: WallMs,
     /// The last zxid of the previous log, or [`Zxid::NONE`] if there was no readable log.
@@ -39,14 +39,14 @@ pub struct LogHeader {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Frame {
+pub(super) enum Frame {
     Records(Vec<u8>),
     Time(WallMs),
 }
 
 /// Why a log ends before its file does.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LogError {
+pub(super) enum LogError {
     /// The last frame is still being written, or its write was interrupted.
     Unfinished,
     Damaged(String),
@@ -54,7 +54,7 @@ pub enum LogError {
 
 impl LogHeader {
     /// The beginning of a file.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut content = Vec::new();
         let w = &mut Writer(&mut content);
         [self.zxid.0, self.time.0, self.previous_end_zxid.0].into_iter().for_each(|number| w.i64(number));
@@ -74,7 +74,7 @@ impl LogHeader {
 }
 
 impl Frame {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         match self {
             Frame::Records(records) => frame(RECORDS, records),
             Frame::Time(time) => frame(TIME, &time.0.to_be_bytes()),
@@ -89,7 +89,7 @@ fn frame(kind: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// The transactions of a frame, or of an answer of `/backup/transactions`.
-pub fn entries(records: &[u8]) -> impl Iterator<Item = Result<Entry<'_>, String>> {
+pub(super) fn entries(records: &[u8]) -> impl Iterator<Item = Result<Entry<'_>, String>> {
     let mut r = Reader::new(records);
     std::iter::from_fn(move || {
         let entry = (!r.is_empty()).then(|| txn::decode(r.buffer()?.unwrap_or_default()))?;
@@ -97,7 +97,7 @@ pub fn entries(records: &[u8]) -> impl Iterator<Item = Result<Entry<'_>, String>
     })
 }
 
-pub struct LogReader<R> {
+pub(super) struct LogReader<R> {
     source: R,
     pub start: LogHeader,
     /// The file offset of the next frame.
@@ -105,7 +105,7 @@ pub struct LogReader<R> {
 }
 
 impl<R: Read> LogReader<R> {
-    pub fn open(mut source: R) -> Result<LogReader<R>, String> {
+    pub(super) fn open(mut source: R) -> Result<LogReader<R>, String> {
         let front = read_at_most(&mut source, MAGIC.len() + 4).map_err(|why| why.to_string())?;
         match front.strip_prefix(MAGIC) {
             Some(version) if version == VERSION.to_be_bytes() => {}
@@ -120,7 +120,7 @@ impl<R: Read> LogReader<R> {
         Ok(LogReader { source, start: start.ok_or("its beginning is truncated or damaged")?, offset })
     }
 
-    pub fn next(&mut self) -> Result<Option<Frame>, LogError> {
+    pub(super) fn next(&mut self) -> Result<Option<Frame>, LogError> {
         let offset = self.offset;
         let Some((kind, content)) = read_frame(&mut self.source, &mut self.offset)? else { return Ok(None) };
         match (kind, content.first_chunk()) {

@@ -23,7 +23,7 @@ const LAG_MAX: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct MemberArgs {
+pub(super) struct MemberArgs {
     /// Admin addresses of members, separated by commas [default: found from --server, usually port 8080]
     #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
     pub admin: Option<String>,
@@ -42,7 +42,7 @@ pub struct MemberArgs {
 
 /// The answer of `/backup/source`.
 #[derive(Clone, Default, Deserialize)]
-pub struct Facts {
+pub(super) struct Facts {
     /// `None` on a standalone server.
     pub id: Option<i64>,
     /// The unique id of the member's ensemble, if it has one yet.
@@ -69,7 +69,7 @@ pub struct Facts {
 
 /// How large a backup the member can restore.
 #[derive(Clone, Copy, Deserialize)]
-pub struct Limits {
+pub(super) struct Limits {
     /// The memory limit for the tree.
     pub tree_bytes: u64,
     /// How many lookup tables the member keeps for the tree. Each adds to the memory that a znode needs.
@@ -80,13 +80,13 @@ pub struct Limits {
 
 /// A member's id and admin address, as another member reports them.
 #[derive(Clone, Deserialize)]
-pub struct Listed {
+pub(super) struct Listed {
     id: i64,
     admin: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Product {
+pub(super) enum Product {
     /// A ringkeeper release with the `/backup/` routes.
     Ringkeeper,
     RingkeeperWithoutBackupRoutes,
@@ -94,7 +94,7 @@ pub enum Product {
 }
 
 #[derive(Clone)]
-pub struct Member {
+pub(super) struct Member {
     /// `[http[s]://]HOST:PORT`.
     pub address: String,
     pub product: Product,
@@ -114,24 +114,24 @@ impl fmt::Display for Member {
 }
 
 impl Member {
-    pub fn is_serving(&self) -> bool {
+    pub(super) fn is_serving(&self) -> bool {
         self.facts.role.as_deref().is_some_and(|role| role != "read-only")
     }
 
-    pub fn is_leader(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         matches!(self.facts.role.as_deref(), Some("leader" | "standalone"))
     }
 
-    pub fn ensemble(&self) -> Provenance {
+    pub(super) fn ensemble(&self) -> Provenance {
         Provenance { identity: self.facts.ensemble.clone(), name: self.facts.name.clone() }
     }
 
-    pub fn zxid(&self) -> Zxid {
+    pub(super) fn zxid(&self) -> Zxid {
         Zxid(self.facts.zxid)
     }
 
     /// Now, by the member's clock.
-    pub fn time(&self) -> WallMs {
+    pub(super) fn time(&self) -> WallMs {
         WallMs(self.facts.time.saturating_add(self.answered_at.elapsed().as_millis() as i64))
     }
 
@@ -153,7 +153,7 @@ impl Member {
 
 /// The members that have answered, and why the others have not.
 #[derive(Default)]
-pub struct MemberStates {
+pub(super) struct MemberStates {
     pub members: Vec<Member>,
     errors: Vec<Fault>,
 }
@@ -172,7 +172,7 @@ impl Fault {
 
 impl MemberStates {
     /// Builds the error "found no `wanted`", with the state of each member.
-    pub fn not_found_error(&self, wanted: &str) -> CommandError {
+    pub(super) fn not_found_error(&self, wanted: &str) -> CommandError {
         let states = self.members.iter().map(|member| match &member.facts.role {
             Some(role) => format!("{member} is {role}"),
             None => format!("{member} is not in a quorum"),
@@ -184,7 +184,7 @@ impl MemberStates {
     }
 }
 
-pub struct Members {
+pub(super) struct Members {
     pub options: Options,
     /// The value of `--timeout`.
     pub idle_timeout: Duration,
@@ -200,7 +200,7 @@ pub struct Members {
 }
 
 impl Members {
-    pub fn new(args: &MemberArgs) -> Outcome<Members> {
+    pub(super) fn new(args: &MemberArgs) -> Outcome<Members> {
         let options = args.connect.options()?;
         let ports = AdminPorts::new(&options, args.admin.as_deref()).or_code("RK7013")?;
         let (idle_timeout, must_check_server) = (args.timeout, args.server_is_named && !ports.is_guess);
@@ -216,7 +216,7 @@ impl Members {
     }
 
     /// Reloads certificates and passwords. If a file cannot be read, the old credentials stay in use.
-    pub fn reread_files(&mut self) {
+    pub(super) fn reread_files(&mut self) {
         if self.connect.is_rereadable()
             && let Ok(options) = self.connect.options()
         {
@@ -226,7 +226,7 @@ impl Members {
 
     /// Checks that `member` belongs to the ensemble in `--server`, if the user set that. A backup itself needs no
     /// client port.
-    pub fn check_server(&mut self, member: &Member) -> Outcome {
+    pub(super) fn check_server(&mut self, member: &Member) -> Outcome {
         if self.must_check_server {
             check_without_session(&self.options, &AdminAddress::parse(&member.address)?).or_code("RK7013")?;
         }
@@ -237,7 +237,7 @@ impl Members {
     /// Asks the given ports, and then those of the members that are still missing.
     ///
     /// Errors: the given ports belong to several ensembles.
-    pub fn query_members(&mut self) -> Outcome<MemberStates> {
+    pub(super) fn query_members(&mut self) -> Outcome<MemberStates> {
         let mut states = MemberStates::default();
         let answers: Vec<_> = at_once(&self.ports.addresses, |address| self.ask_given(address));
         answers.into_iter().for_each(|answer| states.add(answer));
@@ -289,7 +289,7 @@ impl Members {
     }
 
     /// Returns the leader or standalone server, and all members that answered.
-    pub fn leader(&mut self) -> Outcome<(Member, Vec<Member>)> {
+    pub(super) fn leader(&mut self) -> Outcome<(Member, Vec<Member>)> {
         let members = self.poll_until("leader", Member::is_leader)?.members;
         // A deposed leader may not know it yet.
         let leader = members.iter().filter(|it| it.is_leader()).max_by_key(|it| it.zxid()).expect("one leads").clone();
@@ -300,7 +300,7 @@ impl Members {
     ///
     /// Only serving members that satisfy `is_eligible` count. Each must reach the highest zxid that any of them has
     /// just reported. A member that does not get there within `LAG_MAX` is skipped.
-    pub fn sources(&mut self, is_eligible: fn(&Member) -> bool) -> Outcome<impl Iterator<Item = Member> + '_> {
+    pub(super) fn sources(&mut self, is_eligible: fn(&Member) -> bool) -> Outcome<impl Iterator<Item = Member> + '_> {
         let mut members = self.poll_until("member that serves", Member::is_serving)?.serving();
         self.check_server(&members[0])?;
         members.retain(is_eligible);
@@ -385,7 +385,7 @@ impl MemberStates {
 
     /// The serving members, in order of preference. Given ports come first. In each group the leader is last, because
     /// it is the busiest.
-    pub fn serving(&self) -> Vec<Member> {
+    pub(super) fn serving(&self) -> Vec<Member> {
         let mut members: Vec<Member> = self.members.iter().filter(|it| it.is_serving()).cloned().collect();
         members.sort_by_key(|member| (!member.is_from_command_line, member.is_leader()));
         members

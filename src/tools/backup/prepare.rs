@@ -27,7 +27,7 @@ use crate::operate::records::utc;
 use crate::operate::refound::{chown_to_server, lock};
 use crate::service::start_advice;
 
-pub fn run(config_or_dir: &Path, load: impl FnOnce() -> Outcome<Contents>, is_dry_run: bool) -> Outcome {
+pub(super) fn run(config_or_dir: &Path, load: impl FnOnce() -> Outcome<Contents>, is_dry_run: bool) -> Outcome {
     let is_config = config_or_dir.is_file() || config_or_dir.extension().is_some_and(|it| it == "cfg");
     let config =
         is_config.then(|| Config::inspect(&Request::file(config_or_dir))).transpose().map_err(|it| it.to_string())?;

@@ -8,7 +8,7 @@ use crate::shell::text::size;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-pub struct Meter {
+pub(super) struct Meter {
     activity: String,
     total: Option<u64>,
     pub bytes: u64,
@@ -16,11 +16,11 @@ pub struct Meter {
 }
 
 impl Meter {
-    pub fn new(activity: String, total: Option<u64>) -> Meter {
+    pub(super) fn new(activity: String, total: Option<u64>) -> Meter {
         Meter { activity, total, bytes: 0, printed_at: Instant::now() }
     }
 
-    pub fn add(&mut self, bytes: usize) {
+    pub(super) fn add(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
         if self.printed_at.elapsed() >= INTERVAL {
             self.printed_at = Instant::now();
@@ -30,7 +30,7 @@ impl Meter {
     }
 }
 
-pub struct Metered<R>(pub R, pub Meter);
+pub(super) struct Metered<R>(pub R, pub Meter);
 
 impl<R: Read> Read for Metered<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {

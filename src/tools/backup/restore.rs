@@ -27,7 +27,7 @@ use crate::operate::with_progress;
 use crate::shell::text::plural;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct RestoreArgs {
+pub(super) struct RestoreArgs {
     /// A file from `backup save`, a directory from `backup save --follow`, or - for standard input
     backup: PathBuf,
 
@@ -97,7 +97,7 @@ impl clap::Args for IsServerNamed {
     }
 }
 
-pub fn run(args: &RestoreArgs) -> Outcome {
+pub(super) fn run(args: &RestoreArgs) -> Outcome {
     if let Some(config_or_dir) = &args.data_dir {
         return prepare::run(config_or_dir, || load(args), args.dry_run).map_err(unchanged);
     }

@@ -16,7 +16,7 @@ use crate::operate::records::utc;
 use crate::shell::text::size;
 
 /// A backup has this name until it is verified.
-pub const UNVERIFIED: &str = "unverified";
+pub(super) const UNVERIFIED: &str = "unverified";
 const EXTENSION: &str = ".snapshot";
 
 /// Verifies the new backup in `dir`, and renames it to `TIME-IDENTITY.snapshot`. IDENTITY is the ensemble's unique id.
@@ -24,7 +24,7 @@ const EXTENSION: &str = ".snapshot";
 /// Then deletes all but the newest `count` backups with that id. Backups of other ensembles are never deleted. After a
 /// disaster, the backups of a new, empty ensemble must not displace the good ones. For the same reason, a
 /// backup that the new one does not continue leaves the rotation, as `TIME-IDENTITY.kept.snapshot`.
-pub fn rotate(dir: &Path, saved: &Saved, count: usize) -> Outcome<PathBuf> {
+pub(super) fn rotate(dir: &Path, saved: &Saved, count: usize) -> Outcome<PathBuf> {
     let new = dir.join(UNVERIFIED);
     let contents = Contents::load(&new)?;
     contents.compare_digests().about(new.display())?;
@@ -66,14 +66,14 @@ fn names(dir: &Path) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-pub fn list(dir: &Path) -> Result<(), String> {
+pub(super) fn list(dir: &Path) -> Result<(), String> {
     for path in names(dir)?.iter().map(|name| dir.join(name)) {
         print_stdout(&format!("{}  {}", path.display(), size(path.metadata().map_err(with_path(&path))?.len() as i64)));
     }
     Ok(())
 }
 
-pub fn cat(path: &Path) -> Result<(), String> {
+pub(super) fn cat(path: &Path) -> Result<(), String> {
     // Called only for its check: it fails if standard output is a terminal.
     Output::open(Path::new("-"))?;
     File::open(path).and_then(|mut file| io::copy(&mut file, &mut output::file()?)).map(drop).map_err(with_path(path))

@@ -26,7 +26,7 @@ use crate::operate::with_progress;
 use crate::shell::text::size;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct SaveArgs {
+pub(super) struct SaveArgs {
     /// The file to write; - is standard output. An earlier backup is replaced only by a later state of the same data
     #[arg(required_unless_present = "follow", conflicts_with_all = ["follow", "keep", "keep_size", "give_up"])]
     file: Option<PathBuf>,
@@ -46,7 +46,7 @@ pub struct SaveArgs {
     members: MemberArgs,
 }
 
-pub fn run(args: &SaveArgs) -> Outcome {
+pub(super) fn run(args: &SaveArgs) -> Outcome {
     let mut members = Members::new(&args.members)?;
     let Some(path) = &args.file else {
         let directory = args.follow.as_deref().expect("clap demands one of the two");
@@ -117,7 +117,7 @@ fn protect_earlier(draft: &Draft, saved: &Saved) -> Outcome {
     Ok(())
 }
 
-pub fn warn_of_kept(succession: &Succession, kept: &Path) {
+pub(super) fn warn_of_kept(succession: &Succession, kept: &Path) {
     let why = match succession {
         Succession::Unreadable(why) => format!("the earlier file is not a readable backup ({why})"),
         _ => "the earlier backup may have writes that the servers do not have".to_owned(),
@@ -125,7 +125,7 @@ pub fn warn_of_kept(succession: &Succession, kept: &Path) {
     print_stderr(&format!("warning: {why}, so it is kept as {} [RK7031]", kept.display()));
 }
 
-pub struct Saved {
+pub(super) struct Saved {
     pub bytes: u64,
     pub zxid: Zxid,
     /// The member's clock when the download began. The snapshot contains no change after this time.
@@ -133,7 +133,7 @@ pub struct Saved {
     pub member: Member,
 }
 
-pub enum Fault {
+pub(super) enum Fault {
     /// The download failed, but another member or a later attempt may succeed. Holds the members' error codes.
     Source(CommandError, Vec<Code>),
     Output(io::Error),
@@ -153,7 +153,7 @@ impl Fault {
     }
 }
 
-pub enum Output {
+pub(super) enum Output {
     Draft(Draft),
     /// Standard output, a named pipe or a device. What is written cannot be taken back.
     Stream {
@@ -164,7 +164,7 @@ pub enum Output {
 
 impl Output {
     /// Call this before requesting the snapshot, so that a wrong path causes no work on the server.
-    pub fn open(path: &Path) -> Result<Output, String> {
+    pub(super) fn open(path: &Path) -> Result<Output, String> {
         let stream = |file: io::Result<File>| match file.map_err(with_path(path))? {
             file if file.is_terminal() => {
                 Err("a backup is not written to a terminal; name a file, or pipe it".to_owned())
@@ -189,7 +189,7 @@ impl Output {
         }
     }
 
-    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Output::Draft(draft) => draft.file().write_all(bytes),
             Output::Stream { file, has_written } => {
@@ -199,7 +199,7 @@ impl Output {
         }
     }
 
-    pub fn finish(self) -> io::Result<()> {
+    pub(super) fn finish(self) -> io::Result<()> {
         match self {
             Output::Draft(draft) => draft.finish(),
             Output::Stream { .. } => Ok(()),
@@ -233,7 +233,7 @@ fn draft(path: &Path) -> io::Result<Draft> {
 }
 
 /// Tries each member that `is_eligible`, until a download succeeds. The caller must then call [`Output::finish`].
-pub fn download_from_any(
+pub(super) fn download_from_any(
     members: &mut Members,
     output: &mut Output,
     is_eligible: fn(&Member) -> bool,

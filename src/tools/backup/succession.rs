@@ -21,7 +21,7 @@ const SKIPPED_EPOCHS_MIN: i64 = 2048;
 
 /// How a new backup relates to an earlier file.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Succession {
+pub(super) enum Succession {
     /// The new backup has the same data at a later time.
     Continues,
     /// The data was restored or recovered since, or has lost writes and got new ones, or has no znode left that shows
@@ -37,7 +37,7 @@ pub enum Succession {
 
 impl Succession {
     /// Compares the file `earlier` with the backup `new`. Fails if `new` cannot be read.
-    pub fn of(earlier: &Path, new: &File) -> Result<Succession, ConvertError> {
+    pub(super) fn of(earlier: &Path, new: &File) -> Result<Succession, ConvertError> {
         let file = match File::open(earlier) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Succession::Continues),
             Ok(file) if file.metadata().is_ok_and(|it| it.len() == 0) => return Ok(Succession::Continues),

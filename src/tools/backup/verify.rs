@@ -16,7 +16,7 @@ use crate::operate::records::utc;
 use crate::shell::text::plural;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct VerifyArgs {
+pub(super) struct VerifyArgs {
     /// A file from `backup save`, a directory from `backup save --follow`, or - for standard input
     backup: PathBuf,
 
@@ -26,7 +26,7 @@ pub struct VerifyArgs {
     json: bool,
 }
 
-pub fn run(VerifyArgs { backup, json }: &VerifyArgs) -> Outcome {
+pub(super) fn run(VerifyArgs { backup, json }: &VerifyArgs) -> Outcome {
     let report: fn(&str) = if *json { print_stderr } else { print_stdout };
     let found =
         if !is_stdio(backup) && backup.is_dir() { check_directory(backup, report) } else { file(backup, report) };
@@ -65,7 +65,7 @@ struct Range {
 }
 
 /// Prints which moments can be restored. Errors: the backup is damaged.
-pub fn directory(path: &Path) -> Outcome {
+pub(crate) fn directory(path: &Path) -> Outcome {
     check_directory(path, print_stdout).map(drop)
 }
 

@@ -72,7 +72,7 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub fn new(
+    pub(super) fn new(
         connection: &GivenConnection,
         overwrite: Option<&Option<String>>,
         only_missing: bool,
@@ -87,7 +87,7 @@ impl Commands {
         Commands { connection: connection.0.clone(), overwrite, flags }
     }
 
-    pub fn undo(&self, selection: Selection, path: &str) -> String {
+    pub(super) fn undo(&self, selection: Selection, path: &str) -> String {
         format!("{}{}{}{}", selection.command(path), self.overwrite, self.connection, self.flags)
     }
 

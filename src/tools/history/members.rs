@@ -72,7 +72,7 @@ fn uncovered_ranges(known: &Known) -> Vec<Stretch> {
 }
 
 impl Members {
-    pub fn find(shell: &Shell) -> Outcome<Members> {
+    pub(crate) fn find(shell: &Shell) -> Outcome<Members> {
         let ports = AdminPorts::new(&shell.options, shell.admin.as_deref()).map_err(|why| no_admin_port(&why))?;
         let (first, first_identity) = ports.choose_and_identify(&shell.options).map_err(|why| no_admin_port(&why))?;
         Ok(Members {
@@ -135,7 +135,7 @@ impl Members {
 
     /// Returns the subtree at `path` as it was at the moment `at`. Answers are not combined: the most complete one
     /// wins.
-    pub fn past(&self, path: &str, at: Moment, depth: Option<u32>) -> Outcome<Past> {
+    pub(crate) fn past(&self, path: &str, at: Moment, depth: Option<u32>) -> Outcome<Past> {
         let query = [
             ("path", text(Some(path))),
             ("at", text(Some(at))),
@@ -162,7 +162,7 @@ impl Members {
     }
 
     /// Returns the newest changes that match `filter`. It stops once it has `wanted` changes, but may return more.
-    pub fn changes(&self, filter: &Query, wanted: usize) -> Outcome<Changes> {
+    pub(crate) fn changes(&self, filter: &Query, wanted: usize) -> Outcome<Changes> {
         let ask = |admin: &AdminAddress| self.changes_at(admin, filter, wanted);
         // The caveat `Beginning` means that this member's history starts too late. Another may reach further back.
         let is_complete = |it: &Changes| {

@@ -105,7 +105,7 @@ pub(super) struct CurrentSubtree {
 }
 
 impl CurrentSubtree {
-    pub fn subtree(&self) -> Subtree<'_> {
+    pub(super) fn subtree(&self) -> Subtree<'_> {
         Subtree { znodes: &self.znodes, hidden: &self.hidden }
     }
 }
@@ -122,16 +122,16 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub fn connect(shell: &'a Shell, path: String) -> Outcome<Target<'a>> {
+    pub(super) fn connect(shell: &'a Shell, path: String) -> Outcome<Target<'a>> {
         let client = Rc::new(Client::connect_in_order(&Options { chroot: String::new(), ..shell.options.clone() })?);
         Ok(Target { shell, client, path, depth: None, only_missing: false })
     }
 
-    pub fn name(&self, ensemble: Option<&Provenance>) -> String {
+    pub(super) fn name(&self, ensemble: Option<&Provenance>) -> String {
         format!("{} at {}", ensemble.cloned().unwrap_or_default(), comma_separated(&self.shell.options.servers))
     }
 
-    pub fn read(&self) -> Outcome<CurrentSubtree> {
+    pub(super) fn read(&self) -> Outcome<CurrentSubtree> {
         // The member that supplied the history may be ahead of this session's member.
         self.client.sync("/").wait()?;
         let mut current = CurrentSubtree::default();
@@ -146,7 +146,7 @@ impl<'a> Target<'a> {
         Ok(current)
     }
 
-    pub fn read_into(&self, current: &mut CurrentSubtree, top: &str, depth: Option<u32>) -> Outcome {
+    pub(super) fn read_into(&self, current: &mut CurrentSubtree, top: &str, depth: Option<u32>) -> Outcome {
         let options = WalkOptions { depth: depth.map(|it| it as usize), data: true, acl: true, skips_system: true };
         let mut walk = Walk::new(&self.client, top, options);
         for visit in walk.by_ref() {
@@ -166,7 +166,7 @@ impl<'a> Target<'a> {
     }
 
     /// Shows the plan, asks for confirmation, and writes. Returns the plan, including the znodes that were skipped.
-    pub fn reset_to(&self, past_state: Subtree<'_>, current_state: &CurrentSubtree) -> Outcome<Plan> {
+    pub(super) fn reset_to(&self, past_state: Subtree<'_>, current_state: &CurrentSubtree) -> Outcome<Plan> {
         let mut previewed = plan(past_state, current_state.subtree());
         if self.only_missing {
             // Warn of znodes that were created again, but empty or with a wider ACL. This mode does not repair them.
@@ -205,7 +205,7 @@ impl<'a> Target<'a> {
     }
 
     /// Fails unless every missing parent can be restored. Inventing a parent would mean giving it an open ACL.
-    pub fn check_parents(&self, missing: &[String], is_known: impl Fn(&str) -> bool) -> Outcome {
+    pub(super) fn check_parents(&self, missing: &[String], is_known: impl Fn(&str) -> bool) -> Outcome {
         for parent in missing {
             if within(&self.shell.options.server_path("/"), parent).is_none() {
                 return Err(Kind::NoNode.because(format!(

@@ -45,7 +45,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    pub fn run(&self, yes: bool, dry_run: bool, command: impl FnOnce(&Shell) -> Outcome) -> Outcome {
+    pub(super) fn run(&self, yes: bool, dry_run: bool, command: impl FnOnce(&Shell) -> Outcome) -> Outcome {
         let flags = CommonFlags { output: None, json: self.json, yes, dry_run };
         let options = self.connect.options().map_err(|why| Kind::Usage.because(why))?;
         command(&Shell::with(options, self.admin.clone(), flags))
@@ -71,7 +71,7 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    pub fn open(shell: &Shell, data_dir: Option<&Path>) -> Outcome<Source> {
+    pub(crate) fn open(shell: &Shell, data_dir: Option<&Path>) -> Outcome<Source> {
         Ok(match data_dir {
             Some(directory) if followed::is_continuous_backup(directory) => Source::Backup(directory.to_owned()),
             Some(directory) => Source::Directory(directory.to_owned()),
@@ -80,7 +80,7 @@ impl Source {
     }
 
     /// Returns a subtree as it was at the moment `at`, or in the source's newest state.
-    pub fn past(&self, path: &str, at: Option<Moment>, depth: Option<usize>) -> Outcome<Past> {
+    pub(crate) fn past(&self, path: &str, at: Option<Moment>, depth: Option<usize>) -> Outcome<Past> {
         let moment = at.unwrap_or(Moment::Time(WallMs(i64::MAX)));
         let depth = depth.map(|depth| u32::try_from(depth).unwrap_or(u32::MAX));
         with_progress(READING, || match self {

@@ -39,7 +39,7 @@ pub(super) struct Undo<'a> {
 }
 
 impl<'a> Undo<'a> {
-    pub fn read(
+    pub(super) fn read(
         members: &Members,
         mut target: Target<'a>,
         selection: Selection,
@@ -85,7 +85,7 @@ impl<'a> Undo<'a> {
         Ok((plan, missing_parents))
     }
 
-    pub fn run(mut self, accident: &Accident) -> Outcome {
+    pub(super) fn run(mut self, accident: &Accident) -> Outcome {
         check_all_restored(&self.preview_and_write(accident)?)
     }
 

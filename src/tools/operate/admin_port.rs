@@ -10,7 +10,7 @@ use super::with_progress;
 use crate::admin::{AdminPorts, guess};
 
 #[derive(Clone, Debug, Args)]
-pub struct AdminPort {
+pub(crate) struct AdminPort {
     /// The server's admin address, or several members' admin addresses separated by commas [default: found from the
     /// first --server, usually port 8080].
     #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]

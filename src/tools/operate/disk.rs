@@ -24,19 +24,19 @@ use crate::error::{CommandError, Outcome};
 /// The product that wrote the files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Format {
+pub(crate) enum Format {
     Ringkeeper,
     Apache,
 }
 
-pub struct Disk {
+pub(crate) struct Disk {
     pub format: Format,
     pub data_dir: PathBuf,
     pub log_dir: PathBuf,
 }
 
 /// The last state that can be read.
-pub struct Contents {
+pub(crate) struct Contents {
     pub state: State,
     pub epochs: Epochs,
     /// Why the journal cannot be read beyond this state, or why a member would refuse to vote with this data.
@@ -48,7 +48,7 @@ pub struct Contents {
 impl Disk {
     /// Detects the format. If both formats are present, ringkeeper's files win, because they were imported from
     /// Apache's.
-    pub fn find(data_dir: &Path, log_dir: &Path) -> Outcome<Disk> {
+    pub(crate) fn find(data_dir: &Path, log_dir: &Path) -> Outcome<Disk> {
         fs::read_dir(data_dir).map_err(with_path(data_dir))?;
         if data_dir.join("lock").exists() && !data_dir.join(files::OURS).exists() && data_dir.ends_with(files::OURS) {
             return Err(with_path(data_dir)("this directory is inside a data directory; name the one above it").into());
@@ -59,18 +59,18 @@ impl Disk {
         Ok(of(if is_apache { Format::Apache } else { Format::Ringkeeper }))
     }
 
-    pub fn check_stopped(&self) -> Outcome {
+    pub(crate) fn check_stopped(&self) -> Outcome {
         let running = || CommandError::new("RK6002", "a server is running on this directory").hint("stop it first");
         if self.is_locked() { Err(running().about(self.data_dir.display())) } else { Ok(()) }
     }
 
     /// The locations of ringkeeper's files, whether or not they exist.
-    pub fn dirs(&self) -> DataDirs {
+    pub(crate) fn dirs(&self) -> DataDirs {
         DataDirs::new(&self.data_dir, &self.log_dir)
     }
 
     /// The subdirectory of `dir` (the dataDir or the dataLogDir) that holds the files.
-    pub fn files_dir(&self, dir: &Path) -> PathBuf {
+    pub(crate) fn files_dir(&self, dir: &Path) -> PathBuf {
         match self.format {
             Format::Ringkeeper => dir.join(files::OURS),
             Format::Apache => files::apache_dir(dir),
@@ -78,7 +78,7 @@ impl Disk {
     }
 
     /// Snapshots, then logs; the oldest first.
-    pub fn files(&self) -> Result<Vec<PathBuf>, String> {
+    pub(crate) fn files(&self) -> Result<Vec<PathBuf>, String> {
         Ok([self.numbered(&self.data_dir, "snapshot")?, self.all_logs()?].concat())
     }
 
@@ -90,7 +90,7 @@ impl Disk {
     ///
     /// When a server's data is replaced, as by a snapshot from the leader, old segments may stay on disk. The new
     /// snapshot records the first valid segment, the `floor`. Segments below it are left out.
-    pub fn logs(&self) -> Result<Vec<PathBuf>, String> {
+    pub(crate) fn logs(&self) -> Result<Vec<PathBuf>, String> {
         let mut logs = self.all_logs()?;
         if self.format == Format::Ringkeeper && !logs.is_empty() {
             let floor = Inventory::take(&self.dirs()).map_err(with_path(&self.data_dir))?.floor;
@@ -110,7 +110,7 @@ impl Disk {
     }
 
     /// Whether a server is using the directory.
-    pub fn is_locked(&self) -> bool {
+    pub(crate) fn is_locked(&self) -> bool {
         if self.format == Format::Apache && ringkeeper_convert::running::find(&self.data_dir, &self.log_dir).is_some() {
             return true;
         }
@@ -120,7 +120,7 @@ impl Disk {
     }
 
     /// Reads and checks the newest snapshot and all transactions after it.
-    pub fn read(&self) -> Result<Contents, String> {
+    pub(crate) fn read(&self) -> Result<Contents, String> {
         let epochs =
             ringkeeper_server::read_epochs(&self.files_dir(&self.data_dir)).map_err(|error| error.to_string())?;
         if self.files()?.is_empty() {
@@ -235,7 +235,7 @@ fn segment_of(file: &Path) -> Option<SegmentId> {
 
 /// Visits the transactions of one log file, in either format. A damaged file is visited up to the damage, and then
 /// fails.
-pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result<(), String> {
+pub(crate) fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result<(), String> {
     let Some(segment) = segment_of(log) else {
         return ringkeeper_convert::each_apache_transaction(log, visit).map_err(|error| error.to_string());
     };
@@ -278,7 +278,7 @@ pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result
 
 /// The kind of a single file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum FileKind {
+pub(crate) enum FileKind {
     Snapshot,
     Log,
     Text,
@@ -287,7 +287,7 @@ pub enum FileKind {
 impl FileKind {
     /// Detects the kind from the first bytes. The file name decides for a damaged file, and for a journal segment,
     /// whose checksums depend on its name.
-    pub fn of(file: &Path) -> Result<FileKind, String> {
+    pub(crate) fn of(file: &Path) -> Result<FileKind, String> {
         let open = || File::open(file).map_err(with_path(file));
         let mut start = Vec::new();
         open()?.take(256).read_to_end(&mut start).map_err(with_path(file))?;
@@ -313,7 +313,7 @@ impl FileKind {
 }
 
 /// Loads the tree from one snapshot, in either format.
-pub fn read_snapshot(file: &Path) -> Result<Tree, String> {
+pub(crate) fn read_snapshot(file: &Path) -> Result<Tree, String> {
     let open = || File::open(file).map(BufReader::new).map_err(with_path(file));
     match snapshot::read_head(open()?) {
         Ok(_) => Ok(snapshot::load(open()?, ringkeeper_convert::tree_rules(), 0).map_err(with_path(file))?.tree),

@@ -9,12 +9,12 @@ use serde_json::json;
 use super::roll::{EnsembleClient, LIST_REFUSED};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub(super) enum Form {
     Table,
     Json,
 }
 
-pub fn print(roll: &Roll, ensemble: &EnsembleClient, form: Form) {
+pub(super) fn print(roll: &Roll, ensemble: &EnsembleClient, form: Form) {
     match form {
         Form::Table => print_table(roll, ensemble),
         Form::Json => print_json(roll, ensemble),
@@ -53,7 +53,7 @@ fn print_json(roll: &Roll, ensemble: &EnsembleClient) {
 
 /// Handles a failure to read the member list, and returns the error message.
 /// If the cause is a missing quorum, first prints the state of each server in `--server`.
-pub fn without_session(error: &Error, ensemble: &EnsembleClient, form: Form) -> String {
+pub(super) fn without_session(error: &Error, ensemble: &EnsembleClient, form: Form) -> String {
     if *error == Error::Refused(ErrorCode::NoAuth) {
         return format!("{LIST_REFUSED}; log in with --user as a user who may read it");
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use base64::Engine;
-pub use ringkeeper_history::moment::utc;
+pub(crate) use ringkeeper_history::moment::utc;
 use ringkeeper_state::tree::Node;
 use ringkeeper_wire::base::{Acl, ErrorCode};
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -68,7 +68,7 @@ impl fmt::Display for Values {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Transaction {
+pub(crate) struct Transaction {
     pub zxid: Hex,
     pub time: String,
     session: Hex,
@@ -96,7 +96,7 @@ struct Operation {
 }
 
 impl Transaction {
-    pub fn of(Entry { header, txn, digest }: &Entry<'_>, with_values: bool) -> Transaction {
+    pub(crate) fn of(Entry { header, txn, digest }: &Entry<'_>, with_values: bool) -> Transaction {
         Transaction {
             zxid: Hex(header.zxid.0),
             time: utc(header.time),
@@ -158,7 +158,7 @@ impl fmt::Display for Operation {
 }
 
 #[derive(Serialize)]
-pub struct Znode<'a> {
+pub(crate) struct Znode<'a> {
     path: &'a str,
     bytes: i32,
     children: i32,
@@ -176,7 +176,7 @@ pub struct Znode<'a> {
 }
 
 impl<'a> Znode<'a> {
-    pub fn of(path: &'a str, node: &Node<'_>, with_values: bool) -> Znode<'a> {
+    pub(crate) fn of(path: &'a str, node: &Node<'_>, with_values: bool) -> Znode<'a> {
         let stat = node.stat();
         Znode {
             path,

@@ -12,7 +12,7 @@ use ringkeeper_zab::View;
 use crate::backup::{Contents, load_state};
 use crate::error::{CommandError, Explain, Outcome};
 
-pub struct Backup {
+pub(super) struct Backup {
     pub facts: BackupFacts,
     /// The zxid, with its time if the backup has one.
     pub end: String,
@@ -23,7 +23,7 @@ pub struct Backup {
 impl Backup {
     /// Loads the backup, and fails unless it is from the survivors' ensemble. `identity` is that ensemble's identity,
     /// and `own` is this survivor's tree.
-    pub fn load(place: &Path, at: Option<Moment>, identity: Option<&String>, own: &Tree) -> Outcome<Backup> {
+    pub(super) fn load(place: &Path, at: Option<Moment>, identity: Option<&String>, own: &Tree) -> Outcome<Backup> {
         let contents = load_state(place, at, false).or_code("RK7011")?;
         let is_foreign = match identity.zip(contents.ensemble.identity.as_ref()) {
             Some((own, other)) => own != other,

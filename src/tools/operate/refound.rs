@@ -23,7 +23,7 @@ use super::with_path;
 use crate::service::{ServerFiles, start_advice};
 
 /// Locks the data directory, so that no ringkeeper server can start on it.
-pub fn lock(disk: &Disk) -> Result<Lock, String> {
+pub(crate) fn lock(disk: &Disk) -> Result<Lock, String> {
     let server_dirs = ServerFiles::of_data(&disk.data_dir, &disk.log_dir);
     let lock = disk.dirs().lock().map_err(|error| error.to_string())?;
     server_dirs.give_to_server()?;
@@ -31,7 +31,7 @@ pub fn lock(disk: &Disk) -> Result<Lock, String> {
 }
 
 /// Makes this member the founder. Returns the instructions for the operator.
-pub fn become_founder(
+pub(crate) fn become_founder(
     plan: &NewEnsemble,
     mut state: State,
     disk: &Disk,
@@ -73,7 +73,7 @@ pub fn become_founder(
 
 /// Sets aside the data of a survivor that is not the founder. A member without data cannot vote, so it cannot form a
 /// quorum with old members.
-pub fn retire(plan: &NewEnsemble, disk: &Disk) -> Result<String, String> {
+pub(crate) fn retire(plan: &NewEnsemble, disk: &Disk) -> Result<String, String> {
     let aside = set_aside(plan, disk, &[disk.files()?, epoch_files(disk)].concat())?;
     // Remove the file with the ensemble identity, so that the directory counts as empty.
     disk.dirs().forget_label().map_err(with_path(&disk.data_dir))?;
@@ -117,7 +117,7 @@ fn set_aside(plan: &NewEnsemble, disk: &Disk, old: &[PathBuf]) -> Result<PathBuf
 }
 
 /// If the command runs as root, makes the server's user the owner of the new files.
-pub fn chown_to_server(disk: &Disk) -> Result<(), String> {
+pub(crate) fn chown_to_server(disk: &Disk) -> Result<(), String> {
     ServerFiles::of_data(&disk.data_dir, &disk.log_dir).give_to_server()
 }
 

@@ -23,13 +23,13 @@ use crate::shell::text::sanitize;
 /// How long a member has to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub const PORT_UNKNOWN: &str = "its client port is not known; name it in --server";
+pub(crate) const PORT_UNKNOWN: &str = "its client port is not known; name it in --server";
 
-pub const LIST_REFUSED: &str =
+pub(crate) const LIST_REFUSED: &str =
     "an access rule or the ACL does not allow reading the list of members in /zookeeper/config";
 
 /// A client of a whole ensemble: a session, and the client ports of its members.
-pub struct EnsembleClient {
+pub(crate) struct EnsembleClient {
     /// The connection options from the command line.
     options: Options,
     /// For addresses in `--server`, the low byte of that server's id. It is taken from a session id that the server
@@ -45,7 +45,7 @@ pub struct EnsembleClient {
 }
 
 impl EnsembleClient {
-    pub fn new(options: Options) -> EnsembleClient {
+    pub(crate) fn new(options: Options) -> EnsembleClient {
         EnsembleClient {
             options,
             id_low_bytes: BTreeMap::new(),
@@ -56,32 +56,32 @@ impl EnsembleClient {
         }
     }
 
-    pub fn options(&self) -> &Options {
+    pub(crate) fn options(&self) -> &Options {
         &self.options
     }
 
     /// One more client port, as if it had been on the command line.
-    pub fn add_address(&mut self, server: PeerAddress) {
+    pub(crate) fn add_address(&mut self, server: PeerAddress) {
         if !self.options.servers.contains(&server) {
             self.options.servers.push(server);
         }
     }
 
     /// The member's version, if it runs Apache ZooKeeper.
-    pub fn apache_version(&self, id: ServerId) -> Option<String> {
+    pub(crate) fn apache_version(&self, id: ServerId) -> Option<String> {
         let versions = self.versions.lock().expect("no holder panics");
         let (product, number) = release(versions.get(&id)?);
         (product == APACHE).then(|| number.to_owned())
     }
 
     /// The state of the server at an address, by `srvr`. It needs no session, and so no quorum.
-    pub fn answer_at(&self, address: &PeerAddress) -> Answer {
+    pub(crate) fn answer_at(&self, address: &PeerAddress) -> Answer {
         Answer::of(address, ringkeeper_client::ask(&self.options_for(address), address, "srvr"))
     }
 
     /// Runs a request in the session. After a connection failure, the next request opens a session with any known
     /// member.
-    pub fn with_session<T>(&mut self, request: impl FnOnce(&Client) -> Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn with_session<T>(&mut self, request: impl FnOnce(&Client) -> Result<T, Error>) -> Result<T, Error> {
         let servers = self.options.servers.iter().chain(self.addresses.values()).cloned().collect();
         let options = Options { servers, ..self.options.clone() };
         let session = self.session.take().map_or_else(|| Client::connect_in_order(&options), Ok)?;
@@ -92,7 +92,7 @@ impl EnsembleClient {
 
     /// The id of the first server in `--server`. `None` if it is unknown, or if several members' ids share its low
     /// byte.
-    pub fn first_server_id(&self, view: &View) -> Option<ServerId> {
+    pub(crate) fn first_server_id(&self, view: &View) -> Option<ServerId> {
         let first = &self.options.servers[0];
         let Some(byte) = self.id_low_bytes.get(first) else {
             return self.addresses.iter().find(|(_, address)| *address == first).map(|(id, _)| *id);
@@ -105,7 +105,7 @@ impl EnsembleClient {
     }
 
     /// Takes a roll call of all members, and of `joiner` if it is not a member yet.
-    pub fn roll_call(&mut self, joiner: Option<&Member>) -> Result<Roll, Error> {
+    pub(crate) fn roll_call(&mut self, joiner: Option<&Member>) -> Result<Roll, Error> {
         let standalone_error = || {
             Error::Protocol(
                 "this is a standalone server: stopping it stops the service, and it cannot have other members".into(),
@@ -178,27 +178,27 @@ impl EnsembleClient {
     }
 
     /// One of the certificate problems that members reported in the last roll call.
-    pub fn certificate_problem(&self) -> Option<String> {
+    pub(crate) fn certificate_problem(&self) -> Option<String> {
         let answers = self.answers.lock().expect("no holder panics");
         answers.values().flat_map(|it| certificate_problems(it)).min().map(|it| sanitize(it, ""))
     }
 
     /// The voters that the leader cannot connect to. `roll` is the result of the last roll call.
-    pub fn undialable(&self, roll: &Roll) -> Undialable {
+    pub(crate) fn undialable(&self, roll: &Roll) -> Undialable {
         Undialable::of(roll, self.answers.lock().expect("no holder panics").values())
     }
 }
 
-pub const APACHE: &str = "Apache";
+pub(crate) const APACHE: &str = "Apache";
 
 /// The product and its number, from the version that a server reports.
-pub fn release(version: &str) -> (&'static str, &str) {
+pub(crate) fn release(version: &str) -> (&'static str, &str) {
     let (product, rest) = version.split_once("ringkeeper-").map_or((APACHE, version), |(_, rest)| ("ringkeeper", rest));
     (product, rest.split(['-', ',']).next().unwrap_or_default())
 }
 
 /// The current list of members. `None` on a standalone server.
-pub fn read_member_list(session: &Client) -> Result<Option<View>, Error> {
+pub(crate) fn read_member_list(session: &Client) -> Result<Option<View>, Error> {
     let config = session.sync("/").wait().and_then(|()| session.config(false).wait())?;
     let view = (!config.bytes().is_empty()).then(|| View::parse(&String::from_utf8_lossy(config.bytes())));
     view.transpose().map_err(|fault| Error::Protocol(format!("the list of members cannot be read: {fault}")))
@@ -215,12 +215,12 @@ fn is_unique(listed: &BTreeMap<ServerId, PeerAddress>, address: &PeerAddress) ->
 }
 
 /// Whether the member's `server.N` line has the port that this command needs. Such a line never has the TLS port.
-pub fn has_exact_port(member: &Member, options: &Options) -> bool {
+pub(crate) fn has_exact_port(member: &Member, options: &Options) -> bool {
     options.tls.is_none() && member.client.is_some()
 }
 
 /// Finds local ports that lead to members whose listed addresses do not answer, as with `kubectl port-forward`.
-pub fn forwarded_ports(roll: &Roll, id_low_bytes: &BTreeMap<PeerAddress, u8>) -> Vec<(ServerId, PeerAddress)> {
+pub(crate) fn forwarded_ports(roll: &Roll, id_low_bytes: &BTreeMap<PeerAddress, u8>) -> Vec<(ServerId, PeerAddress)> {
     // The id's low byte must match exactly one member. A member on this host needs no forwarding.
     let member = |byte: u8| match Vec::from_iter(roll.answers.iter().filter(|(id, _)| id.0 as u8 == byte))[..] {
         [(id, Answer::Silent(_))] if !roll.view.members.get(id)?.hosts().any(is_loopback) => Some(*id),
@@ -237,7 +237,7 @@ fn is_loopback(host: &str) -> bool {
 /// Chooses a client address for each member. `id_low_bytes` maps addresses in `--server` to the low byte of their
 /// server's id.
 /// No address is used for two members, so no server is counted twice.
-pub fn client_ports(
+pub(crate) fn client_ports(
     members: &[&Member],
     options: &Options,
     id_low_bytes: &BTreeMap<PeerAddress, u8>,

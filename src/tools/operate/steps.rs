@@ -12,13 +12,13 @@ use ringkeeper_zab::{Member, View};
 
 /// A change of the members: the one that is wanted, or a step towards it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Change {
+pub(super) struct Change {
     pub joining: Option<Member>,
     pub leaving: Option<ServerId>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum NextStep {
+pub(super) enum NextStep {
     Done,
     Wait(String),
     /// The new server is running, but the members do not accept it yet. Add it as an observer first.
@@ -35,7 +35,7 @@ impl Change {
     ///
     /// `was_listed` means that the new server has been listed at some time during this command. The members then
     /// already accept its connections, so it is not added as an observer again.
-    pub fn next(&self, roll: &Roll, was_listed: bool) -> NextStep {
+    pub(super) fn next(&self, roll: &Roll, was_listed: bool) -> NextStep {
         let mut wanted = roll.view.clone();
         let leaving = self.leaving.filter(|id| wanted.members.remove(id).is_some());
         let listed = self.joining.as_ref().and_then(|new| wanted.members.insert(new.id, new.clone()));

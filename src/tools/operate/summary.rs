@@ -18,7 +18,7 @@ use super::records::{Hex, Transaction};
 use crate::error::Outcome;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Summary {
+pub(super) struct Summary {
     data_dir: PathBuf,
     format: Format,
     server_id: Option<i64>,
@@ -56,13 +56,18 @@ struct DataFile {
 
 /// Which transactions a summary lists.
 #[derive(Clone, Copy)]
-pub struct TransactionLimit {
+pub(super) struct TransactionLimit {
     pub count: usize,
     pub with_values: bool,
 }
 
 impl Summary {
-    pub fn of(disk: &Disk, contents: &Contents, config: Option<&Config>, last: TransactionLimit) -> Outcome<Summary> {
+    pub(super) fn of(
+        disk: &Disk,
+        contents: &Contents,
+        config: Option<&Config>,
+        last: TransactionLimit,
+    ) -> Outcome<Summary> {
         let Contents { state, epochs, damage, remarks } = contents;
         let logged = state.tree.get(path::CONFIG).and_then(|node| node.data()).filter(|text| !text.is_empty());
         let my_id = std::fs::read(disk.data_dir.join("myid"))
@@ -96,7 +101,7 @@ impl Summary {
     }
 
     /// Extracts the facts that `recover` needs. Fails unless this is the summary of a stopped member.
-    pub fn survivor(&self) -> Result<Survivor, String> {
+    pub(super) fn survivor(&self) -> Result<Survivor, String> {
         if self.running {
             return Err("its server was running; stop it and inspect it again".into());
         }
@@ -121,7 +126,7 @@ impl Summary {
     }
 
     /// Everything but the files, with at most `count` transactions.
-    pub fn brief(&self, count: usize) -> Summary {
+    pub(super) fn brief(&self, count: usize) -> Summary {
         let from = self.last_transactions.len().saturating_sub(count);
         Summary { files: Vec::new(), last_transactions: self.last_transactions[from..].to_vec(), ..self.clone() }
     }

@@ -53,12 +53,12 @@ impl ServerFiles {
     }
 }
 
-pub fn owner_of(path: &Path) -> Option<u32> {
+pub(super) fn owner_of(path: &Path) -> Option<u32> {
     path.metadata().ok().map(|it| it.uid())
 }
 
 /// Gives away a file, or a directory without its contents, but only to `uid`. Returns whether `uid` owns it now.
-pub fn chown_one(path: &Path, uid: u32) -> io::Result<bool> {
+pub(super) fn chown_one(path: &Path, uid: u32) -> io::Result<bool> {
     in_parent(path, |dir, name| if dir.metadata()?.uid() == uid { chown_entry(dir, name).map(drop) } else { Ok(()) })?;
     Ok(owner_of(path) == Some(uid))
 }

@@ -9,7 +9,7 @@ use ringkeeper_config::{Machine, Request};
 use ringkeeper_sys::layout::is_same_directory;
 
 /// `ringkeeper.service`, with its drop-ins.
-pub struct Unit {
+pub(super) struct Unit {
     pub uid: u32,
     /// `None` if the unit names no file that this user can see.
     zoo_cfg: Option<PathBuf>,
@@ -17,7 +17,7 @@ pub struct Unit {
 
 impl Unit {
     /// `None` if the host has no systemd, or no such unit.
-    pub fn find() -> Option<Unit> {
+    pub(super) fn find() -> Option<Unit> {
         let shown = output("systemctl", &["show", "--property=ExecStart,User", "ringkeeper.service"])?;
         let property = |key| shown.lines().find_map(|line| line.strip_prefix(key)).filter(|it| !it.is_empty());
         let arguments = property("ExecStart=")?.split_once(" serve ")?.1.split(" ; ").next()?;
@@ -29,7 +29,7 @@ impl Unit {
     }
 
     /// Whether `config_or_dir` is the unit's zoo.cfg or its data directory.
-    pub fn serves(&self, config_or_dir: &Path) -> bool {
+    pub(super) fn serves(&self, config_or_dir: &Path) -> bool {
         let Some(zoo_cfg) = &self.zoo_cfg else { return false };
         if config_or_dir.is_dir() {
             // The configuration may still be incomplete, for example without myid.
@@ -50,7 +50,7 @@ pub fn unit_properties(zoo_cfg: &Path) -> BTreeMap<String, String> {
 }
 
 /// The user's name, or the number if the user has no name.
-pub fn user_name(uid: u32) -> String {
+pub(super) fn user_name(uid: u32) -> String {
     let number = uid.to_string();
     output("id", &["-nu", &number]).unwrap_or(number)
 }

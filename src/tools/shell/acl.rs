@@ -12,7 +12,7 @@ use super::walk::{Visit, Walk, WalkOptions};
 use crate::error::{Explain, Outcome};
 
 #[derive(Debug, Args)]
-pub struct AclArgs {
+pub(crate) struct AclArgs {
     #[arg(default_value = ".")]
     pub path: String,
     /// The new ACL. PERMS are letters from cdrwa: create, delete, read, write, admin
@@ -23,7 +23,7 @@ pub struct AclArgs {
     recursive: bool,
 }
 
-pub fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
+pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
     let (path, client) = (shell.path(&args.path)?, shell.client()?);
     let visits: Vec<Visit> = if args.recursive {
         Walk::new(&client, &path, WalkOptions { acl: true, skips_system: true, ..WalkOptions::default() })
@@ -53,7 +53,7 @@ pub fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
 
 /// Sets ACLs one by one, because a multi cannot contain a setACL. Each change has a path, an ACL and the expected
 /// version.
-pub fn set_all<'a>(client: &Client, changes: impl Iterator<Item = (String, &'a [Acl], i32)>) -> Outcome {
+pub(crate) fn set_all<'a>(client: &Client, changes: impl Iterator<Item = (String, &'a [Acl], i32)>) -> Outcome {
     let mut progress = Progress::start();
     for (done, (set, path)) in
         pipelined(changes.map(|(path, acl, version)| (client.set_acl(&path, acl, version), path))).enumerate()
@@ -65,17 +65,17 @@ pub fn set_all<'a>(client: &Client, changes: impl Iterator<Item = (String, &'a [
     Ok(())
 }
 
-pub fn list(entries: &[Acl]) -> String {
+pub(crate) fn list(entries: &[Acl]) -> String {
     entries.iter().map(Acl::to_string).collect::<Vec<_>>().join(" ")
 }
 
 /// The scheme, the id and the letters. Only the id may contain colons.
-pub fn parts(entry: &str) -> Option<(&str, &str, &str)> {
+pub(crate) fn parts(entry: &str) -> Option<(&str, &str, &str)> {
     let (scheme, rest) = entry.split_once(':')?;
     rest.rsplit_once(':').map(|(id, letters)| (scheme, id, letters))
 }
 
-pub fn parse(entry: &str) -> Result<Acl, &'static str> {
+pub(crate) fn parse(entry: &str) -> Result<Acl, &'static str> {
     let (scheme, id, letters) = parts(entry).ok_or("write SCHEME:ID:PERMS, such as world:anyone:r")?;
     // zkCli.sh separates entries with commas, but this shell does not. Only an X.509 name may contain commas.
     if id.contains(',') && scheme != "x509" {

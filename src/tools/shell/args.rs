@@ -26,7 +26,7 @@ pub struct ShellArgs {
 }
 
 #[derive(Clone, Copy, Debug, Args)]
-pub struct CommonFlags {
+pub(crate) struct CommonFlags {
     /// Output format [default: table on a terminal, plain in a pipe]
     #[arg(short, long, global = true, value_enum, value_name = "FORM", help_heading = "General")]
     pub output: Option<Format>,
@@ -42,16 +42,16 @@ pub struct CommonFlags {
 }
 
 impl CommonFlags {
-    pub fn format(self) -> Option<Format> {
+    pub(crate) fn format(self) -> Option<Format> {
         self.json.then_some(Format::Json).or(self.output)
     }
 
-    pub fn error_form(self) -> Form {
+    pub(crate) fn error_form(self) -> Form {
         if self.format() == Some(Format::Json) { Form::ShellJson } else { Form::Text }
     }
 
     /// The options of one line, on top of those of the whole shell.
-    pub fn over(self, base: CommonFlags) -> CommonFlags {
+    pub(crate) fn over(self, base: CommonFlags) -> CommonFlags {
         CommonFlags {
             output: self.format().or(base.format()),
             json: false,
@@ -62,7 +62,7 @@ impl CommonFlags {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// List the children of a znode
     Ls(browse::Ls),
     /// Draw a subtree

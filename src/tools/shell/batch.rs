@@ -12,7 +12,7 @@ const CHANGES_MAX: usize = 1000;
 const BYTES_MAX: usize = 512 << 10;
 
 /// The verb and the path, as a dry run prints them.
-pub fn describe(change: &Change) -> (&str, &str) {
+pub(super) fn describe(change: &Change) -> (&str, &str) {
     let verb = match change {
         Change::Create(_) => "create",
         Change::Set { .. } => "set",
@@ -23,7 +23,7 @@ pub fn describe(change: &Change) -> (&str, &str) {
 }
 
 /// How many of the first changes go into one transaction; at least one.
-pub fn batch_len(changes: &[Change]) -> usize {
+pub(super) fn batch_len(changes: &[Change]) -> usize {
     let mut bytes = 0;
     let fits = |change: &&Change| {
         let (data, acl) = match change {
@@ -42,7 +42,7 @@ pub fn batch_len(changes: &[Change]) -> usize {
 }
 
 /// Stops at the first failure, and reports how many changes were made.
-pub fn apply(client: &Client, changes: &[Change]) -> Outcome {
+pub(super) fn apply(client: &Client, changes: &[Change]) -> Outcome {
     let (mut done, mut progress) = (0, Progress::start());
     while done < changes.len() {
         let so_far = format!("{done} of {} changes are made", changes.len());
@@ -74,7 +74,7 @@ fn commit(client: &Client, mut batch: Vec<Change>) -> Outcome {
 }
 
 /// Creates the missing znodes above `path`, empty and open to all.
-pub fn make_parents(client: &Client, path: &str) -> Outcome {
+pub(super) fn make_parents(client: &Client, path: &str) -> Outcome {
     for parent in paths::ancestors(path) {
         if client.stat(parent, false).found() == Ok(None) {
             match client.create(NewNode::new(parent, b"")).wait() {

@@ -26,7 +26,7 @@ const COLOURED_MAX: usize = 500;
 const UNPAGED_MAX: i32 = 1000;
 
 #[derive(Debug, Args)]
-pub struct Ls {
+pub(crate) struct Ls {
     #[arg(default_value = ".")]
     path: String,
     /// Also show size, children, version, modification time and owner
@@ -48,7 +48,7 @@ pub struct Ls {
 /// A child, and its stat if that was asked for and may be read.
 type Listed = (String, Option<Stat>);
 
-pub fn ls(shell: &Shell, args: &Ls) -> Outcome {
+pub(super) fn ls(shell: &Shell, args: &Ls) -> Outcome {
     let (path, out) = (shell.path(&args.path)?, shell.out());
     let mut listed =
         if args.when.is_past() { past_children(shell, &path, &args.when)? } else { children(shell, &path, args)? };
@@ -173,7 +173,7 @@ fn columns(out: Output, listed: Vec<Listed>) -> Outcome {
 }
 
 #[derive(Debug, Args)]
-pub struct Tree {
+pub(crate) struct Tree {
     #[arg(default_value = ".")]
     path: String,
     /// Maximum depth
@@ -186,7 +186,7 @@ pub struct Tree {
     when: When,
 }
 
-pub fn tree(shell: &Shell, args: &Tree) -> Outcome {
+pub(super) fn tree(shell: &Shell, args: &Tree) -> Outcome {
     let (root, out) = (shell.path(&args.path)?, shell.out());
     // For each ancestor, its part of the indentation: a vertical line if more of its siblings follow.
     let mut indents: Vec<&str> = Vec::new();
@@ -222,7 +222,7 @@ pub fn tree(shell: &Shell, args: &Tree) -> Outcome {
 }
 
 #[derive(Debug, Args)]
-pub struct Du {
+pub(crate) struct Du {
     #[arg(default_value = ".")]
     path: String,
     /// Maximum depth of the listed znodes
@@ -233,7 +233,7 @@ pub struct Du {
     by_count: bool,
 }
 
-pub fn du(shell: &Shell, args: &Du) -> Outcome {
+pub(super) fn du(shell: &Shell, args: &Du) -> Outcome {
     let (root, client) = (shell.path(&args.path)?, shell.client()?);
     // `sums` has the bytes, znode count and path of each output row. `enclosing_rows` indexes the rows that contain
     // this znode.
@@ -260,7 +260,7 @@ pub fn du(shell: &Shell, args: &Du) -> Outcome {
 }
 
 #[derive(Debug, Args)]
-pub struct Find {
+pub(crate) struct Find {
     #[arg(default_value = ".")]
     path: String,
     /// Match names against this pattern, with * and ?
@@ -320,7 +320,7 @@ impl Find {
     }
 }
 
-pub fn find(shell: &Shell, args: &Find) -> Outcome {
+pub(super) fn find(shell: &Shell, args: &Find) -> Outcome {
     let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
     Walk::new(&client, &root, WalkOptions { depth: args.depth, ..WalkOptions::default() }).each_readable(|visit| {
         if args.matches(&visit.path, &visit.stat) {
@@ -331,7 +331,7 @@ pub fn find(shell: &Shell, args: &Find) -> Outcome {
 }
 
 #[derive(Debug, Args)]
-pub struct Grep {
+pub(crate) struct Grep {
     /// A regular expression
     pattern: String,
     #[arg(default_value = ".")]
@@ -347,7 +347,7 @@ pub struct Grep {
     list: bool,
 }
 
-pub fn grep(shell: &Shell, args: &Grep) -> Outcome {
+pub(super) fn grep(shell: &Shell, args: &Grep) -> Outcome {
     let pattern = if args.fixed { regex_lite::escape(&args.pattern) } else { args.pattern.clone() };
     let regex = RegexBuilder::new(&pattern).case_insensitive(args.ignore_case).build();
     let regex = regex.map_err(|error| Kind::Usage.because(format!("{pattern}: {error}; -F searches plain text")))?;

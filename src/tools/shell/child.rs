@@ -11,7 +11,7 @@ use super::failure::Kind;
 use super::signals;
 use crate::error::{CommandError, Outcome};
 
-pub struct Child {
+pub(super) struct Child {
     process: process::Child,
     /// The program has its own process group, so that signals also reach its children.
     /// This is false on a terminal, because a background group cannot read the terminal.
@@ -21,7 +21,7 @@ pub struct Child {
 }
 
 impl Child {
-    pub fn start(words: &[String], variables: &[(&str, &str)]) -> Outcome<Child> {
+    pub(super) fn start(words: &[String], variables: &[(&str, &str)]) -> Outcome<Child> {
         let (mut command, has_group) = (Command::new(&words[0]), !io::stdin().is_terminal());
         bind_to_parent(&mut command).args(&words[1..]).envs(variables.iter().copied());
         if has_group {
@@ -35,7 +35,7 @@ impl Child {
     }
 
     /// Forwards the shell's signals to the program. Returns the program's result once it has exited.
-    pub fn poll_exit(&mut self) -> Option<Outcome> {
+    pub(super) fn poll_exit(&mut self) -> Option<Outcome> {
         if let Some(signal) = signals::take().and_then(Signal::from_named_raw) {
             self.user_asked_to_stop = true;
             // A program in the shell's own process group has already received Ctrl-C from the terminal.
@@ -55,16 +55,16 @@ impl Child {
 }
 
 /// The error has the exit code that sh uses for "not found" or "not executable".
-pub fn cannot_run(program: &str, error: &io::Error) -> CommandError {
+pub(super) fn cannot_run(program: &str, error: &io::Error) -> CommandError {
     let exit_code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
     Kind::Other.because(format!("cannot run {program}: {error}")).with_exit_code(exit_code)
 }
 
 /// The exit code that sh would report.
-pub fn exit_code_of(status: ExitStatus) -> u8 {
+pub(super) fn exit_code_of(status: ExitStatus) -> u8 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) as u8
 }
 
-pub fn outcome_of(exit_code: u8) -> Outcome {
+pub(super) fn outcome_of(exit_code: u8) -> Outcome {
     if exit_code == 0 { Ok(()) } else { Err(CommandError::silent(exit_code)) }
 }

@@ -29,17 +29,17 @@ struct LookupLimits {
 const HINT_LIMITS: LookupLimits = LookupLimits { children_max: 1000, timeout: Duration::from_millis(80) };
 const TAB_LIMITS: LookupLimits = LookupLimits { children_max: 100_000, timeout: Duration::from_secs(3) };
 
-pub fn config() -> rustyline::Result<Config> {
+pub(super) fn config() -> rustyline::Result<Config> {
     let builder = Config::builder().completion_type(CompletionType::List).completion_show_all_if_ambiguous(true);
     Ok(builder.history_ignore_space(true).max_history_size(2000)?.build())
 }
 
-pub fn editor() -> rustyline::Result<Editor<Completion, FileHistory>> {
+pub(super) fn editor() -> rustyline::Result<Editor<Completion, FileHistory>> {
     Editor::with_config(config()?)
 }
 
 /// The completer for one line. It reads each list of children once.
-pub struct Completion {
+pub(super) struct Completion {
     grammar: Rc<clap::Command>,
     client: Weak<Client>,
     /// The current znode. `None` in zkCli, which allows neither relative paths nor a trailing slash.
@@ -63,12 +63,12 @@ fn last_word(line: &str) -> (usize, String) {
     (start, word)
 }
 
-pub fn escape(word: &str) -> String {
+pub(super) fn escape(word: &str) -> String {
     word.chars().flat_map(|c| " \\'\"#".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }
 
 impl Completion {
-    pub fn new(grammar: Rc<clap::Command>, client: Option<&Rc<Client>>, cwd: Option<String>) -> Completion {
+    pub(super) fn new(grammar: Rc<clap::Command>, client: Option<&Rc<Client>>, cwd: Option<String>) -> Completion {
         Completion {
             grammar,
             client: client.map(Rc::downgrade).unwrap_or_default(),
@@ -169,7 +169,7 @@ impl Completer for Completion {
 }
 
 /// A hint that is shown in grey after the cursor.
-pub enum Suggestion {
+pub(super) enum Suggestion {
     /// The rest of the line. The right arrow key accepts it.
     Rest(String),
     Usage(String),

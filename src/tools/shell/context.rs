@@ -12,7 +12,7 @@ use super::output::{Cell, Output, note};
 use super::paths;
 use crate::error::Outcome;
 
-pub struct Shell {
+pub(crate) struct Shell {
     pub options: Options,
     pub admin: Option<String>,
     pub flags: CommonFlags,
@@ -27,7 +27,7 @@ pub struct Shell {
 }
 
 impl Shell {
-    pub fn new(args: &ShellArgs) -> Outcome<Shell> {
+    pub(crate) fn new(args: &ShellArgs) -> Outcome<Shell> {
         if args.connect.server.starts_with('/') {
             return Err(Kind::Usage.because("-s names the servers here; `stat PATH` prints what zkCli.sh's -s does"));
         }
@@ -35,7 +35,7 @@ impl Shell {
         Ok(Shell::with(Options { accepts_read_only: args.read_only, ..options }, args.admin.clone(), args.flags))
     }
 
-    pub fn with(options: Options, admin: Option<String>, flags: CommonFlags) -> Shell {
+    pub(crate) fn with(options: Options, admin: Option<String>, flags: CommonFlags) -> Shell {
         Shell {
             options,
             admin,
@@ -50,7 +50,7 @@ impl Shell {
 
     /// Returns the session, and opens it on first use. At the prompt, an expired session is replaced. A script keeps
     /// the expired session and fails, because it may rely on its ephemeral znodes.
-    pub fn client(&self) -> Outcome<Rc<Client>> {
+    pub(crate) fn client(&self) -> Outcome<Rc<Client>> {
         let mut session = self.session.borrow_mut();
         if session.take_if(|client| self.is_interactive && matches!(client.status().state, State::Ended(_))).is_some() {
             note("The session has ended, and its ephemeral znodes with it. Opening a new session.");
@@ -61,16 +61,16 @@ impl Shell {
         }
     }
 
-    pub fn path(&self, typed: &str) -> Outcome<String> {
+    pub(crate) fn path(&self, typed: &str) -> Outcome<String> {
         paths::resolve(&self.cwd, typed)
     }
 
-    pub fn out(&self) -> Output {
+    pub(crate) fn out(&self) -> Output {
         Output::new(self.flags.format()).fails_on_closed_pipe(!self.is_script)
     }
 
     /// Every write must be checked here first. Fails under `--read-only`, and returns false in a dry run.
-    pub fn may_write<'a>(&self, changes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Outcome<bool> {
+    pub(crate) fn may_write<'a>(&self, changes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Outcome<bool> {
         if self.options.accepts_read_only && !self.flags.dry_run {
             return Err(Kind::Denied.because("this shell was started with --read-only"));
         }
@@ -78,7 +78,10 @@ impl Shell {
     }
 
     /// Returns true, except in a dry run. A dry run prints the changes, each a verb and a path, and returns false.
-    pub fn proceed_unless_dry_run<'a>(&self, changes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Outcome<bool> {
+    pub(crate) fn proceed_unless_dry_run<'a>(
+        &self,
+        changes: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Outcome<bool> {
         if self.flags.dry_run {
             let rows = changes.into_iter().map(|(verb, path)| vec![Cell::text(verb), Cell::text(path)]);
             self.out().table(&["would", "path"], &rows.collect::<Vec<_>>())?;
@@ -87,7 +90,7 @@ impl Shell {
     }
 
     /// Shows the effect of a dangerous change, and asks.
-    pub fn confirm(&self, effect: impl FnOnce() -> String) -> Outcome {
+    pub(crate) fn confirm(&self, effect: impl FnOnce() -> String) -> Outcome {
         if self.flags.yes {
             return Ok(());
         }

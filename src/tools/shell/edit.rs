@@ -17,7 +17,7 @@ use super::signals::SignalGuard;
 use super::text::unique_name;
 use crate::error::{Explain, Outcome};
 
-pub fn edit(shell: &Shell, path: &str) -> Outcome {
+pub(super) fn edit(shell: &Shell, path: &str) -> Outcome {
     let path = shell.path(path)?;
     let node = shell.client()?.get(&path, false).wait().about(&path)?;
     if !shell.may_write([("set", path.as_str())])? {

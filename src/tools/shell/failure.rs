@@ -9,7 +9,7 @@ use crate::error::CommandError;
 
 /// The numbers are the exit codes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub(crate) enum Kind {
     Usage = 2,
     NoNode = 3,
     Exists = 4,
@@ -21,15 +21,15 @@ pub enum Kind {
 }
 
 /// Nothing matches, or the two sides differ.
-pub const NEGATIVE_RESULT: CommandError = CommandError::silent(1);
+pub(crate) const NEGATIVE_RESULT: CommandError = CommandError::silent(1);
 
 impl Kind {
     /// An error with this kind's exit code. It also gets this kind's code, unless it has one.
-    pub fn because(self, why: impl Into<CommandError>) -> CommandError {
+    pub(crate) fn because(self, why: impl Into<CommandError>) -> CommandError {
         why.into().or_code(self.code()).with_exit_code(self as u8)
     }
 
-    pub fn of(error: &Error) -> Kind {
+    pub(crate) fn of(error: &Error) -> Kind {
         use ErrorCode::*;
         match error {
             Error::Refused(NoNode) => Kind::NoNode,

@@ -12,12 +12,12 @@ use ringkeeper_client::{Login, Options, open_store, read_password};
 use ringkeeper_config::{Machine, jvm, properties};
 use ringkeeper_sys::{errln, outln};
 
-pub type Properties = BTreeMap<String, String>;
+pub(super) type Properties = BTreeMap<String, String>;
 
 /// The system's CA certificates on Debian and on Red Hat. They are used if no trust store is configured.
 const SYSTEM_AUTHORITIES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
-pub struct Installation {
+pub(super) struct Installation {
     /// The installation prefix: the parent of the directory from which the script was called.
     pub prefix: PathBuf,
     pub config_dir: PathBuf,
@@ -32,7 +32,7 @@ impl Installation {
     /// 3. `fallback`
     /// 4. `conf` or `etc/zookeeper` below the prefix, if it exists
     /// 5. `/etc/ringkeeper`
-    pub fn find(called_as: &Path, words: &mut &[String], fallback: Option<PathBuf>) -> Installation {
+    pub(super) fn find(called_as: &Path, words: &mut &[String], fallback: Option<PathBuf>) -> Installation {
         let bin = match called_as.parent().filter(|dir| *dir != Path::new("")) {
             Some(dir) => std::path::absolute(dir).ok(),
             None => env::split_paths(&env::var_os("PATH").unwrap_or_default()).find(|dir| dir.join(called_as).exists()),
@@ -56,12 +56,12 @@ impl Installation {
         Installation { prefix, config_dir, variables }
     }
 
-    pub fn variable(&self, name: &str) -> Option<&str> {
+    pub(super) fn variable(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
     /// The `-D` definitions that a Java client would get.
-    pub fn definitions(&self) -> Properties {
+    pub(super) fn definitions(&self) -> Properties {
         let flags = ["CLIENT_JVMFLAGS", "JVMFLAGS"].into_iter().filter_map(|name| self.variable(name));
         flags.flat_map(jvm::definitions).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
@@ -69,7 +69,7 @@ impl Installation {
     /// Builds the TLS and SASL options from the `-D` definitions and the properties in `file`.
     /// The first call must happen before any thread starts, because it sets environment variables.
     /// If a Kerberos login has no ticket, `without_ticket` gets the reason, and the options have no login.
-    pub fn client_options(
+    pub(super) fn client_options(
         &self,
         servers: &str,
         file: Option<&Path>,
@@ -94,7 +94,7 @@ pub(super) fn is(all: &Properties, key: &str, value: &str) -> bool {
     all.get(key).is_some_and(|found| found.eq_ignore_ascii_case(value))
 }
 
-pub fn tls_client(all: &Properties) -> Result<tls::Client, String> {
+pub(super) fn tls_client(all: &Properties) -> Result<tls::Client, String> {
     const VERIFIES: &str = "zookeeper.ssl.hostnameVerification";
     let store = |which: &str| {
         let get = |key: &str| all.get(&format!("zookeeper.ssl.{which}.{key}"));
@@ -112,7 +112,7 @@ pub fn tls_client(all: &Properties) -> Result<tls::Client, String> {
 }
 
 /// Reads a Java properties file. Errors have Java's form, `FILE (REASON)`.
-pub fn read_properties(file: &Path) -> Result<Properties, String> {
+pub(super) fn read_properties(file: &Path) -> Result<Properties, String> {
     let failed = |why: &str| format!("{} ({})", file.display(), why.split(" (os error").next().unwrap_or(why));
     let bytes = fs::read(file).map_err(|error| failed(&error.to_string()))?;
     let entries = properties::parse(&bytes).map_err(|bad| failed(&format!("bad escape on line {}", bad.line)))?;
@@ -120,11 +120,11 @@ pub fn read_properties(file: &Path) -> Result<Properties, String> {
 }
 
 /// Prints a line. As in Apache's scripts, a failed write does not change the exit code.
-pub fn out(line: impl Display) {
+pub(super) fn out(line: impl Display) {
     outln!("{line}");
 }
 
 /// As [`out`], on standard error.
-pub fn err(line: impl Display) {
+pub(super) fn err(line: impl Display) {
     errln!("{line}");
 }

@@ -15,7 +15,7 @@ use super::installation::{Properties, is};
 
 /// The first call must happen before any thread starts, because it sets environment variables.
 /// As in Java, a missing ticket is not an error: `without_ticket` gets the reason, and there is no login.
-pub fn read(properties: &Properties, without_ticket: impl FnOnce(&str)) -> Result<Option<Login>, String> {
+pub(super) fn read(properties: &Properties, without_ticket: impl FnOnce(&str)) -> Result<Option<Login>, String> {
     static ENVIRONMENT: OnceLock<Result<(), String>> = OnceLock::new();
     let get = |key: &str| properties.get(key).map(String::as_str);
     let file = get("java.security.auth.login.config").filter(|_| !is(properties, "zookeeper.sasl.client", "false"));

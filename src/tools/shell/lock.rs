@@ -29,7 +29,7 @@ use super::{batch, paths, text};
 use crate::error::{CommandError, Explain, Outcome};
 
 #[derive(Debug, Args)]
-pub struct Lock {
+pub(crate) struct Lock {
     /// Give up after this time; 0 does not wait at all
     #[arg(short, long, value_parser = text::parse_duration, value_name = "TIME")]
     wait: Option<Duration>,
@@ -38,7 +38,7 @@ pub struct Lock {
 }
 
 #[derive(Debug, Args)]
-pub struct Claim {
+pub(crate) struct Claim {
     /// The parent znode under which contenders queue; created if missing
     path: String,
     /// The holder's name, as other clients see it [default: host name and process id]
@@ -59,7 +59,7 @@ enum End {
     Lost(String),
 }
 
-pub fn lock(shell: &Shell, args: &Lock) -> Outcome {
+pub(super) fn lock(shell: &Shell, args: &Lock) -> Outcome {
     let path = shell.path(&args.claim.path)?;
     if !shell.may_write([("lock", path.as_str())])? {
         return Ok(());
@@ -74,7 +74,7 @@ pub fn lock(shell: &Shell, args: &Lock) -> Outcome {
     }
 }
 
-pub fn elect(shell: &Shell, claim: &Claim) -> Outcome {
+pub(super) fn elect(shell: &Shell, claim: &Claim) -> Outcome {
     let path = shell.path(&claim.path)?;
     if !shell.may_write([("elect", path.as_str())])? {
         return Ok(());

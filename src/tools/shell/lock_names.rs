@@ -21,13 +21,13 @@ use super::{paths, text};
 use crate::error::Outcome;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Library {
+pub(super) enum Library {
     Curator,
     Kazoo,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Purpose {
+pub(super) enum Purpose {
     Lock,
     Election,
 }
@@ -66,7 +66,7 @@ fn is_shared(name: &str) -> bool {
 }
 
 /// The name for a contender's znode, without the sequence number.
-pub struct Name {
+pub(super) struct Name {
     pub prefix: String,
     /// The name for its alias, also without the number.
     pub alias: Option<String>,
@@ -76,7 +76,7 @@ pub struct Name {
 
 impl Name {
     /// A new name that the contenders in `queue` see. `like` is the user's choice.
-    pub fn choose(queue: &[String], purpose: Purpose, like: Option<Library>) -> Outcome<Name> {
+    pub(super) fn choose(queue: &[String], purpose: Purpose, like: Option<Library>) -> Outcome<Name> {
         let known = || queue.iter().filter_map(|name| Some((name, styles_seen_by(name)?)));
         let blind_to = |style| known().find(|(_, styles)| !styles.contains(&style)).map(|(name, _)| name);
         let has_only_shells = queue.iter().all(|name| is_shared(name));
@@ -114,7 +114,7 @@ impl Name {
     }
 
     /// Whether all libraries agree on the place of this name's znode, which is at index `at` of `queue`.
-    pub fn is_in_place(&self, queue: &[String], at: usize) -> bool {
+    pub(super) fn is_in_place(&self, queue: &[String], at: usize) -> bool {
         let Some(rank) = self.rank else { return true };
         let is_after_rank = |name: &String| paths::sequence(name) > Some(rank);
         // The rank is too high if the parent was created anew before the create.

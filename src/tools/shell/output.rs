@@ -19,14 +19,14 @@ use super::text::{self, as_text, sanitize};
 use crate::error::Outcome;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     Table,
     Plain,
     Json,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Style {
+pub(crate) enum Style {
     Normal,
     Bold,
     Dim,
@@ -50,7 +50,7 @@ impl Style {
     }
 
     /// The colour of a znode's name: yellow if it is ephemeral, and cyan if it has children.
-    pub fn of(stat: &Stat) -> Style {
+    pub(crate) fn of(stat: &Stat) -> Style {
         match (stat.ephemeral_owner.0, stat.num_children) {
             (0, 0) => Style::Normal,
             (0, _) => Style::Cyan,
@@ -60,7 +60,7 @@ impl Style {
 }
 
 /// One field of a result.
-pub enum Cell {
+pub(crate) enum Cell {
     None,
     /// Also used for 64-bit ids, which JSON numbers cannot hold exactly.
     Text(String, Style),
@@ -73,11 +73,11 @@ pub enum Cell {
 }
 
 impl Cell {
-    pub fn text(text: impl Display) -> Cell {
+    pub(crate) fn text(text: impl Display) -> Cell {
         Cell::Text(text.to_string(), Style::Normal)
     }
 
-    pub fn owner(stat: &Stat) -> Cell {
+    pub(crate) fn owner(stat: &Stat) -> Cell {
         if stat.ephemeral_owner.0 == 0 { Cell::None } else { Cell::text(stat.ephemeral_owner) }
     }
 
@@ -94,7 +94,7 @@ impl Cell {
         }
     }
 
-    pub fn human_readable(&self) -> String {
+    pub(crate) fn human_readable(&self) -> String {
         match self {
             Cell::Size(bytes) => text::size(*bytes),
             Cell::Time(WallMs(0)) => Cell::None.plain(),
@@ -133,7 +133,7 @@ fn json_line(keys: &[&str], row: &[Cell]) -> String {
 
 /// Serializes `value`. JSON allows the control characters U+0080 to U+009F unescaped, but a terminal may act on them,
 /// so they are escaped too.
-pub fn json_text(value: &Value) -> String {
+pub(crate) fn json_text(value: &Value) -> String {
     let line = value.to_string();
     if line.is_ascii() {
         return line;
@@ -143,14 +143,14 @@ pub fn json_text(value: &Value) -> String {
 }
 
 #[derive(Clone, Copy)]
-pub struct Output {
+pub(crate) struct Output {
     pub format: Format,
     has_colour: bool,
     fails_on_closed_pipe: bool,
 }
 
 impl Output {
-    pub fn new(format: Option<Format>) -> Output {
+    pub(crate) fn new(format: Option<Format>) -> Output {
         let is_terminal = output::is_terminal();
         let format = format.unwrap_or(if is_terminal { Format::Table } else { Format::Plain });
         let variable = |name| std::env::var(name).unwrap_or_default();
@@ -163,32 +163,32 @@ impl Output {
     }
 
     /// Sets whether a closed pipe ends the command. It does by default, but must not if changes are still to be made.
-    pub fn fails_on_closed_pipe(self, fails_on_closed_pipe: bool) -> Output {
+    pub(crate) fn fails_on_closed_pipe(self, fails_on_closed_pipe: bool) -> Output {
         Output { fails_on_closed_pipe, ..self }
     }
 
     /// Escapes control characters in `text`, and applies the style if colours are on.
-    pub fn paint(self, style: Style, text: &str) -> String {
+    pub(crate) fn paint(self, style: Style, text: &str) -> String {
         let (text, style) = (sanitize(text, "\t"), style.ansi());
         if self.has_colour { format!("{style}{text}{style:#}") } else { text }
     }
 
-    pub fn bytes(self, bytes: &[u8]) -> Outcome {
+    pub(crate) fn bytes(self, bytes: &[u8]) -> Outcome {
         let written = output::Stream.write_all(bytes);
         HAS_LOST_READER.fetch_or(written.is_err(), Ordering::Relaxed);
         Ok(if self.fails_on_closed_pipe { written } else { output::ignore_closed_pipe(written) }?)
     }
 
-    pub fn line(self, line: &str) -> Outcome {
+    pub(crate) fn line(self, line: &str) -> Outcome {
         self.bytes(format!("{line}\n").as_bytes())
     }
 
-    pub fn json(self, value: &Value) -> Outcome {
+    pub(crate) fn json(self, value: &Value) -> Outcome {
         self.line(&json_text(value))
     }
 
     /// Prints one row at once, for results that are streamed.
-    pub fn row(self, keys: &[&str], row: &[Cell]) -> Outcome {
+    pub(crate) fn row(self, keys: &[&str], row: &[Cell]) -> Outcome {
         self.line(&self.render_row(keys, row))
     }
 
@@ -199,11 +199,11 @@ impl Output {
         }
     }
 
-    pub fn table(self, keys: &[&str], rows: &[Vec<Cell>]) -> Outcome {
+    pub(crate) fn table(self, keys: &[&str], rows: &[Vec<Cell>]) -> Outcome {
         if rows.is_empty() { Ok(()) } else { self.line(&self.render_table(keys, rows).join("\n")) }
     }
 
-    pub fn render_table(self, keys: &[&str], rows: &[Vec<Cell>]) -> Vec<String> {
+    pub(crate) fn render_table(self, keys: &[&str], rows: &[Vec<Cell>]) -> Vec<String> {
         if self.format != Format::Table {
             return rows.iter().map(|row| self.render_row(keys, row)).collect();
         }
@@ -223,7 +223,7 @@ impl Output {
     }
 
     /// A single result, with a line for each field.
-    pub fn record(self, keys: &[&str], row: &[Cell]) -> Outcome {
+    pub(crate) fn record(self, keys: &[&str], row: &[Cell]) -> Outcome {
         if self.format == Format::Json {
             return self.row(keys, row);
         }
@@ -244,32 +244,32 @@ impl Output {
 static HAS_LOST_READER: AtomicBool = AtomicBool::new(false);
 
 /// Whether a result could not be written.
-pub fn has_lost_reader() -> bool {
+pub(crate) fn has_lost_reader() -> bool {
     HAS_LOST_READER.load(Ordering::Relaxed)
 }
 
 /// The columns and rows of the terminal.
-pub fn screen() -> (usize, usize) {
+pub(crate) fn screen() -> (usize, usize) {
     output::terminal_size().unwrap_or((80, 24))
 }
 
 /// Prints a line on standard error.
-pub fn note(text: &str) {
+pub(crate) fn note(text: &str) {
     super::installation::err(sanitize(text, "\n\t"));
 }
 
 /// Reports the progress of a long job every two seconds.
-pub struct Progress {
+pub(crate) struct Progress {
     since: Instant,
     has_reported: bool,
 }
 
 impl Progress {
-    pub fn start() -> Progress {
+    pub(crate) fn start() -> Progress {
         Progress { since: Instant::now(), has_reported: false }
     }
 
-    pub fn report_if_due(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn report_if_due(&mut self, text: impl FnOnce() -> String) {
         if self.since.elapsed() >= Duration::from_secs(2) {
             note(&text());
             (self.since, self.has_reported) = (Instant::now(), true);
@@ -277,7 +277,7 @@ impl Progress {
     }
 
     /// Reports the end of the work, if progress was reported.
-    pub fn finish(self, changes: usize) {
+    pub(crate) fn finish(self, changes: usize) {
         if self.has_reported {
             note(&format!("Done: all {changes} changes are made"));
         }
@@ -285,7 +285,7 @@ impl Progress {
 }
 
 /// A bar on standard error for a long job of a known size: redrawn on a terminal, and otherwise a line now and then.
-pub struct Bar {
+pub(crate) struct Bar {
     lines: Progress,
     is_drawn: bool,
 }
@@ -293,11 +293,11 @@ pub struct Bar {
 impl Bar {
     const WIDTH: usize = 30;
 
-    pub fn start() -> Bar {
+    pub(crate) fn start() -> Bar {
         Bar { lines: Progress::start(), is_drawn: false }
     }
 
-    pub fn show(&mut self, done: usize, all: usize, what: &str) {
+    pub(crate) fn show(&mut self, done: usize, all: usize, what: &str) {
         let text =
             || format!("[{:.<1$}] {done} of {all} {what}", "#".repeat(done * Bar::WIDTH / all.max(1)), Bar::WIDTH);
         if !io::stderr().is_terminal() {

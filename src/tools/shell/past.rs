@@ -15,7 +15,7 @@ use crate::error::{CommandError, Outcome};
 use crate::history::source::{Source, moment, point, print_caveats};
 
 #[derive(Clone, Debug, Default, Args)]
-pub struct When {
+pub(crate) struct When {
     /// Read the state at this time: 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID'
     #[arg(long, value_name = "TIME")]
     pub at: Option<String>,
@@ -25,7 +25,7 @@ pub struct When {
 }
 
 /// A past state of a subtree. Its paths are relative to the client's chroot.
-pub struct PastSubtree {
+pub(crate) struct PastSubtree {
     /// In depth-first order, with children sorted by name. Empty if the root did not exist.
     pub visits: Vec<Visit>,
     /// The subtrees that ACLs or `ringkeeper.historyForget` hide. Never includes the root.
@@ -35,11 +35,11 @@ pub struct PastSubtree {
 }
 
 impl When {
-    pub fn is_past(&self) -> bool {
+    pub(crate) fn is_past(&self) -> bool {
         self.at.is_some() || self.data_dir.is_some()
     }
 
-    pub fn read(&self, shell: &Shell, root: &str, depth: Option<usize>) -> Outcome<PastSubtree> {
+    pub(crate) fn read(&self, shell: &Shell, root: &str, depth: Option<usize>) -> Outcome<PastSubtree> {
         let (at, top) = (self.at.as_deref().map(moment).transpose()?, shell.options.server_path(root));
         let past = Source::open(shell, self.data_dir.as_deref())?.past(&top, at, depth)?;
         print_caveats(&past.known);
@@ -63,7 +63,7 @@ impl When {
     }
 
     /// Fails if the root did not exist.
-    pub fn read_existing(&self, shell: &Shell, root: &str, depth: Option<usize>) -> Outcome<PastSubtree> {
+    pub(crate) fn read_existing(&self, shell: &Shell, root: &str, depth: Option<usize>) -> Outcome<PastSubtree> {
         match self.read(shell, root, depth)? {
             PastSubtree { visits, point, .. } if visits.is_empty() => {
                 Err(Kind::NoNode.because(format!("{root}: no such znode at {point}")))
@@ -72,11 +72,11 @@ impl When {
         }
     }
 
-    pub fn znode(&self, shell: &Shell, path: &str) -> Outcome<Visit> {
+    pub(crate) fn znode(&self, shell: &Shell, path: &str) -> Outcome<Visit> {
         Ok(self.read_existing(shell, path, Some(0))?.visits.swap_remove(0))
     }
 }
 
-pub fn hidden(path: &str) -> CommandError {
+pub(super) fn hidden(path: &str) -> CommandError {
     Kind::Denied.because(format!("{path}: an ACL or ringkeeper.historyForget hides its history from you"))
 }

@@ -13,7 +13,7 @@ const POLL_SECONDS: (u32, u32) = (2, 10);
 const PATHS_SHOWN_MAX: usize = 50;
 
 #[derive(Default)]
-pub struct PathRates {
+pub(super) struct PathRates {
     polled_at: Option<Instant>,
     /// The time that the polls of this interval cover.
     seconds: f64,
@@ -26,7 +26,7 @@ pub struct PathRates {
 
 impl PathRates {
     /// To be called often during an interval. Does nothing before the first [`PathRates::take`].
-    pub fn poll_if_due(&mut self, info: &ServerInfo) {
+    pub(super) fn poll_if_due(&mut self, info: &ServerInfo) {
         if self.polled_at.is_some_and(|then| then.elapsed() >= POLL_EVERY)
             && let Err(failure) = self.poll(info)
         {
@@ -55,7 +55,7 @@ impl PathRates {
     }
 
     /// Ends an interval and begins the next.
-    pub fn take(&mut self, info: &ServerInfo) -> Outcome<Partial<HotPath>> {
+    pub(super) fn take(&mut self, info: &ServerInfo) -> Outcome<Partial<HotPath>> {
         let outcome = self.poll(info);
         let ended = std::mem::replace(self, PathRates { polled_at: self.polled_at, ..PathRates::default() });
         outcome.map(|()| ended.means())
@@ -76,7 +76,7 @@ impl PathRates {
 ///
 /// An item ranks by its share of all requests or its share of all bytes, whichever is larger. So a path with 1% of the
 /// requests and 60% of the bytes comes before a path with 30% of both.
-pub fn sort_by_share<T>(items: &mut [T], load: impl Fn(&T) -> [Option<f64>; 2]) {
+pub(super) fn sort_by_share<T>(items: &mut [T], load: impl Fn(&T) -> [Option<f64>; 2]) {
     let totals: [f64; 2] = [0, 1].map(|at| items.iter().filter_map(|it| load(it)[at]).sum());
     let share =
         |it: &T| load(it).into_iter().zip(totals).filter_map(|(part, all)| Some(part? / all)).fold(0.0, f64::max);

@@ -6,7 +6,7 @@ use super::failure::Kind;
 use crate::error::Outcome;
 
 /// The absolute path, without `.`, `..` and spare slashes.
-pub fn resolve(cwd: &str, typed: &str) -> Outcome<String> {
+pub(crate) fn resolve(cwd: &str, typed: &str) -> Outcome<String> {
     let mut names = Vec::new();
     for name in if typed.starts_with('/') { "" } else { cwd }.split('/').chain(typed.split('/')) {
         match name {
@@ -21,7 +21,7 @@ pub fn resolve(cwd: &str, typed: &str) -> Outcome<String> {
 }
 
 /// `below` is a name, or a path that starts at `parent`.
-pub fn join(parent: &str, below: &str) -> String {
+pub(crate) fn join(parent: &str, below: &str) -> String {
     match below.trim_start_matches('/') {
         "" => parent.to_owned(),
         below => format!("{}/{below}", parent.trim_end_matches('/')),
@@ -29,7 +29,7 @@ pub fn join(parent: &str, below: &str) -> String {
 }
 
 /// `path` as it would be if `root` were `/`. `None` if it is not in that subtree.
-pub fn within<'a>(root: &str, path: &'a str) -> Option<&'a str> {
+pub(crate) fn within<'a>(root: &str, path: &'a str) -> Option<&'a str> {
     match path.strip_prefix(root.trim_end_matches('/'))? {
         "" => Some("/"),
         rest => rest.starts_with('/').then_some(rest),
@@ -37,14 +37,14 @@ pub fn within<'a>(root: &str, path: &'a str) -> Option<&'a str> {
 }
 
 /// The znodes between the root and `path`, from the top.
-pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').skip(1).map(|(at, _)| &path[..at])
 }
 
-pub const SEQUENCE_DIGITS: usize = 10;
+pub(crate) const SEQUENCE_DIGITS: usize = 10;
 
 /// The number at the end of a sequential znode's name.
-pub fn sequence(name: &str) -> Option<u32> {
+pub(crate) fn sequence(name: &str) -> Option<u32> {
     name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?.parse().ok()
 }
 

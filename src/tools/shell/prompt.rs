@@ -61,7 +61,7 @@ enum PromptCommand {
 }
 
 /// Quotes, escapes and comments are those of sh.
-pub fn split(line: &str) -> Outcome<Vec<String>> {
+pub(super) fn split(line: &str) -> Outcome<Vec<String>> {
     shlex::split(line).ok_or_else(|| Kind::Usage.because("a quote is not closed"))
 }
 
@@ -182,7 +182,7 @@ fn changes_znodes(line: &PromptLine) -> bool {
 }
 
 /// Stops at the first command that fails.
-pub fn read_script(shell: &mut Shell) -> Outcome {
+pub(super) fn read_script(shell: &mut Shell) -> Outcome {
     shell.is_script = true;
     let (shell_flags, mut unread) = (shell.flags, 0);
     let is_file = fs::metadata("/dev/stdin").is_ok_and(|it| it.is_file());
@@ -205,7 +205,7 @@ pub fn read_script(shell: &mut Shell) -> Outcome {
     Ok(())
 }
 
-pub fn run_interactive(shell: &mut Shell) -> Outcome {
+pub(super) fn run_interactive(shell: &mut Shell) -> Outcome {
     shell.is_interactive = true;
     print_banner(&*shell.client()?);
     let (shell_flags, mut grammar, mut editor) = (shell.flags, PromptLine::command(), complete::editor()?);

@@ -24,7 +24,7 @@ use crate::error::Outcome;
 /// A client of the ensemble. `users` and `kinds` are empty if the data comes from four-letter words.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
-pub struct ClientInfo {
+pub(super) struct ClientInfo {
     pub session: String,
     pub member: Option<String>,
     pub host: String,
@@ -44,7 +44,7 @@ pub struct ClientInfo {
 
 /// The load on one path, per second.
 #[derive(Deserialize)]
-pub struct HotPath {
+pub(super) struct HotPath {
     pub path: String,
     pub reads: f64,
     pub writes: f64,
@@ -54,7 +54,7 @@ pub struct HotPath {
     pub is_family: bool,
 }
 
-pub struct Partial<T> {
+pub(super) struct Partial<T> {
     pub items: Vec<T>,
     /// The reasons why `items` may be incomplete.
     pub warnings: Vec<String>,
@@ -62,19 +62,19 @@ pub struct Partial<T> {
 
 impl<T> Partial<T> {
     /// Prints why the result may be incomplete, and returns the items.
-    pub fn report_warnings(self) -> Vec<T> {
+    pub(super) fn report_warnings(self) -> Vec<T> {
         self.warnings.iter().for_each(|gap| note(&format!("Incomplete: {gap}.")));
         self.items
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
+pub(super) enum Scope {
     Znode,
     Subtree,
 }
 
-pub struct ServerInfo {
+pub(super) struct ServerInfo {
     options: Options,
     /// The members' client addresses.
     members: Vec<PeerAddress>,
@@ -87,7 +87,7 @@ pub struct ServerInfo {
 impl ServerInfo {
     /// Finds the members and an admin port. It uses the shell's session if one can be opened. Otherwise it goes by
     /// `--server` alone, because `top` must work without a quorum.
-    pub fn find(shell: &Shell) -> ServerInfo {
+    pub(super) fn find(shell: &Shell) -> ServerInfo {
         let options = Options {
             connect_timeout: shell.options.connect_timeout.min(Duration::from_secs(5)),
             ..shell.options.clone()
@@ -116,17 +116,17 @@ impl ServerInfo {
         ServerInfo { members, options, console, admin_list: shell.admin.clone() }
     }
 
-    pub fn has_console(&self) -> bool {
+    pub(super) fn has_console(&self) -> bool {
         self.console.is_some()
     }
 
     /// Asks all members at once.
-    pub fn ask_all(&self, word: &str) -> Vec<(PeerAddress, Result<String, Error>)> {
+    pub(super) fn ask_all(&self, word: &str) -> Vec<(PeerAddress, Result<String, Error>)> {
         at_once(&self.members, |member| (member.clone(), ringkeeper_client::ask(&self.options, member, word)))
     }
 
     /// Parses each member's answer with `read`. Fails if no member gives one.
-    pub fn gather<T>(&self, word: &str, read: impl Fn(&PeerAddress, &str) -> Vec<T>) -> Outcome<Partial<T>> {
+    pub(super) fn gather<T>(&self, word: &str, read: impl Fn(&PeerAddress, &str) -> Vec<T>) -> Outcome<Partial<T>> {
         let mut found = Partial { items: Vec::new(), warnings: Vec::new() };
         for (member, answer) in self.ask_all(word) {
             match answer {
@@ -147,7 +147,7 @@ impl ServerInfo {
 
     /// Fetches each member's metrics from its admin port, for when `mntr` is not allowed. Each item is an admin
     /// address, and the metrics as `mntr` would print them. Only the first port gets the user's login.
-    pub fn monitor(&self) -> Option<Partial<(String, String)>> {
+    pub(super) fn monitor(&self) -> Option<Partial<(String, String)>> {
         let (options, admin) = self.console.as_ref()?;
         let (first, anonymous) = (AdminAddress::parse(admin).ok()?, probe_options(options));
         let others = AdminPorts::new(options, self.admin_list.as_deref()).ok()?.others(options, &first);
@@ -187,7 +187,7 @@ impl ServerInfo {
         Ok(Partial { items, warnings })
     }
 
-    pub fn clients(&self) -> Outcome<Partial<ClientInfo>> {
+    pub(super) fn clients(&self) -> Outcome<Partial<ClientInfo>> {
         if self.has_console() {
             return self.get("/api/clients?current=true", "clients");
         }
@@ -197,7 +197,7 @@ impl ServerInfo {
     }
 
     /// Looks up the clients of `sessions`, by session id. Prints a remark if the information is incomplete.
-    pub fn clients_of(&self, sessions: &[String]) -> BTreeMap<String, ClientInfo> {
+    pub(super) fn clients_of(&self, sessions: &[String]) -> BTreeMap<String, ClientInfo> {
         /// The console's client list has a size limit. Up to this many sessions that it lacks are queried individually.
         const SINGLE_LOOKUPS_MAX: usize = 20;
         let all = self
@@ -217,7 +217,7 @@ impl ServerInfo {
         known
     }
 
-    pub fn watchers(&self, path: &str, scope: Scope) -> Outcome<Partial<ClientInfo>> {
+    pub(super) fn watchers(&self, path: &str, scope: Scope) -> Outcome<Partial<ClientInfo>> {
         let with_subtree = scope == Scope::Subtree;
         let path = self.options.server_path(path);
         if self.has_console() {
@@ -237,7 +237,7 @@ impl ServerInfo {
         Ok(Partial { items: items.collect(), warnings })
     }
 
-    pub fn hot_paths(&self, seconds: Option<u32>) -> Outcome<Partial<HotPath>> {
+    pub(super) fn hot_paths(&self, seconds: Option<u32>) -> Outcome<Partial<HotPath>> {
         let query = seconds.map(|seconds| format!("?seconds={seconds}")).unwrap_or_default();
         self.get(&format!("/api/activity{query}"), "hot")
     }

@@ -17,7 +17,7 @@ use crate::error::{Explain, Outcome};
 const UNPACKED_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Debug, Args)]
-pub struct Cat {
+pub(crate) struct Cat {
     #[arg(default_value = ".", value_name = "PATH")]
     paths: Vec<String>,
     /// Print a hex dump
@@ -33,7 +33,7 @@ pub struct Cat {
     when: When,
 }
 
-pub fn cat(shell: &Shell, args: &Cat) -> Outcome {
+pub(crate) fn cat(shell: &Shell, args: &Cat) -> Outcome {
     let out = shell.out();
     for path in &args.paths {
         let path = shell.path(path)?;
@@ -103,7 +103,7 @@ fn gunzip(packed: &[u8]) -> Outcome<Vec<u8>> {
     Ok(bytes)
 }
 
-pub fn stat(shell: &Shell, path: &str, when: &When) -> Outcome {
+pub(crate) fn stat(shell: &Shell, path: &str, when: &When) -> Outcome {
     let path = shell.path(path)?;
     let stat = match when.is_past() {
         true => when.znode(shell, &path)?.stat,
@@ -128,7 +128,7 @@ pub fn stat(shell: &Shell, path: &str, when: &When) -> Outcome {
 }
 
 /// A unified diff, without its last line end.
-pub fn difference(old: &[u8], new: &[u8]) -> String {
+pub(crate) fn difference(old: &[u8], new: &[u8]) -> String {
     let (Some(old), Some(new)) = (as_text(old), as_text(new)) else {
         return format!("binary values of {} and {} bytes", old.len(), new.len());
     };
@@ -138,7 +138,7 @@ pub fn difference(old: &[u8], new: &[u8]) -> String {
 }
 
 /// A row for a znode that differs, and below it the lines of `details`.
-pub fn print_difference(out: Output, (word, style): (&str, Style), path: &str, details: &str) -> Outcome {
+pub(crate) fn print_difference(out: Output, (word, style): (&str, Style), path: &str, details: &str) -> Outcome {
     let row = [Cell::Text(word.to_owned(), style), Cell::text(path), Cell::text(details)];
     let is_json = out.format == Format::Json;
     out.row(&["difference", "path", "details"], &row[..2 + usize::from(is_json)])?;

@@ -16,7 +16,7 @@ use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use crate::error::{CommandError, Outcome};
 
 /// The longest time between two checks for a signal.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(25);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The signal that was caught last, or 0.
 static CAUGHT: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
@@ -43,15 +43,15 @@ fn is_ignored(signal: c_int) -> bool {
 
 /// Signals are caught while this guard lives. It holds the previous values of `IS_FATAL`, and restores them when
 /// dropped.
-pub struct SignalGuard(Vec<bool>);
+pub(crate) struct SignalGuard(Vec<bool>);
 
 impl SignalGuard {
     /// Catches only SIGINT.
-    pub fn interrupt() -> SignalGuard {
+    pub(crate) fn interrupt() -> SignalGuard {
         SignalGuard(vec![IS_FATAL[0].swap(false, SeqCst)])
     }
 
-    pub fn all() -> SignalGuard {
+    pub(crate) fn all() -> SignalGuard {
         SignalGuard(IS_FATAL.iter().map(|is_fatal| is_fatal.swap(false, SeqCst)).collect())
     }
 }
@@ -65,12 +65,12 @@ impl Drop for SignalGuard {
 }
 
 /// Also records each of these signals with its sender, from now until the result is dropped.
-pub fn with_senders() -> std::io::Result<SignalsInfo<WithRawSiginfo>> {
+pub(crate) fn with_senders() -> std::io::Result<SignalsInfo<WithRawSiginfo>> {
     SignalsInfo::new([SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| !is_ignored(*signal)))
 }
 
 /// From now on Ctrl-Z does nothing.
-pub fn ignore_sigtstp() {
+pub(crate) fn ignore_sigtstp() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         flag::register(libc::SIGTSTP, Arc::default()).expect("this signal can be handled");
@@ -78,12 +78,12 @@ pub fn ignore_sigtstp() {
 }
 
 /// Returns the caught signal, if any, and clears it.
-pub fn take() -> Option<c_int> {
+pub(crate) fn take() -> Option<c_int> {
     Some(CAUGHT.swap(0, SeqCst) as c_int).filter(|signal| *signal != 0)
 }
 
 /// Fails if a signal was caught.
-pub fn check() -> Outcome {
+pub(crate) fn check() -> Outcome {
     take().map_or(Ok(()), |signal| Err(CommandError::silent(128 + signal as u8)))
 }
 

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use ringkeeper_wire::base::WallMs;
-pub use ringkeeper_wire::base::duration::flag as parse_duration;
+pub(crate) use ringkeeper_wire::base::duration::flag as parse_duration;
 use unicode_width::UnicodeWidthChar;
 
 const TIME_UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
 
 /// Escapes control characters, except those in `kept`. Names and values come from untrusted clients, and must not steer
 /// the terminal or forge a line.
-pub fn sanitize(text: &str, kept: &str) -> String {
+pub(crate) fn sanitize(text: &str, kept: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
         let is_bidi_control = matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
@@ -24,12 +24,12 @@ pub fn sanitize(text: &str, kept: &str) -> String {
 }
 
 /// Returns the value as text, if it is valid UTF-8 without NUL characters.
-pub fn as_text(bytes: &[u8]) -> Option<&str> {
+pub(crate) fn as_text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'))
 }
 
 /// As much as fits into `width` columns, and an ellipsis if there is more.
-pub fn shorten(text: &str, width: usize) -> String {
+pub(crate) fn shorten(text: &str, width: usize) -> String {
     let mut used = 0;
     let beyond = text.find(|c: char| {
         used += c.width().unwrap_or(0);
@@ -39,7 +39,7 @@ pub fn shorten(text: &str, width: usize) -> String {
 }
 
 /// The rows of a hex dump: offset, digits, characters.
-pub fn hex_and_ascii(bytes: &[u8]) -> impl Iterator<Item = (usize, String, String)> {
+pub(crate) fn hex_and_ascii(bytes: &[u8]) -> impl Iterator<Item = (usize, String, String)> {
     bytes.chunks(16).enumerate().map(|(row, bytes)| {
         let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let shown = |byte: &u8| if (b' '..=b'~').contains(byte) { char::from(*byte) } else { '.' };
@@ -47,33 +47,33 @@ pub fn hex_and_ascii(bytes: &[u8]) -> impl Iterator<Item = (usize, String, Strin
     })
 }
 
-pub fn size(bytes: i64) -> String {
+pub(crate) fn size(bytes: i64) -> String {
     match [("GiB", 30), ("MiB", 20), ("KiB", 10)].into_iter().find(|(_, bits)| bytes >> bits > 0) {
         Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / f64::from(1 << bits)),
         None => format!("{bytes} B"),
     }
 }
 
-pub fn plural(count: usize, thing: &str) -> String {
+pub(crate) fn plural(count: usize, thing: &str) -> String {
     format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
 }
 
-pub fn age(time: WallMs) -> Duration {
+pub(crate) fn age(time: WallMs) -> Duration {
     Duration::from_millis(ringkeeper_sys::clock::now().wall.0.saturating_sub(time.0).max(0) as u64)
 }
 
-pub fn ago(time: WallMs) -> String {
+pub(crate) fn ago(time: WallMs) -> String {
     Some(age(time)).filter(|age| age.as_secs() >= 2).map_or("just now".to_owned(), |age| format!("{} ago", span(age)))
 }
 
 /// Formats a duration in one unit, such as `90s` or `5h`.
-pub fn span(time: Duration) -> String {
+pub(crate) fn span(time: Duration) -> String {
     let ms = time.as_millis() as u64;
     let (name, unit) = TIME_UNITS.into_iter().find(|(_, unit)| ms >= 2 * unit).unwrap_or(("s", 1000));
     format!("{}{name}", ms / unit)
 }
 
-pub fn parse_size(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
     with_unit(text, &[("k", 1 << 10), ("m", 1 << 20)]).ok_or("write a size like 100, 4k or 1m")
 }
 
@@ -83,12 +83,12 @@ fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     Some(u64::from(number.parse::<u32>().ok()?) * factor)
 }
 
-pub fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// A name that no other process picks, in the form of a UUID.
-pub fn unique_name() -> String {
+pub(crate) fn unique_name() -> String {
     let digits: String = ringkeeper_sys::random::secret().iter().map(|byte| format!("{byte:02x}")).collect();
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
 }

@@ -18,7 +18,7 @@ use super::{text, who};
 use crate::error::{CommandError, Outcome};
 
 #[derive(Debug, Args)]
-pub struct Top {
+pub(crate) struct Top {
     /// Show only this table
     #[arg(value_enum)]
     view: Option<View>,
@@ -198,7 +198,7 @@ fn size(bytes: Option<f64>) -> Cell {
 }
 
 /// The name and the version of a server, from its answer to `srvr`.
-pub fn product(answer: &str) -> String {
+pub(super) fn product(answer: &str) -> String {
     let Some((name, version)) = answer.lines().next().and_then(|line| line.split_once(" version: ")) else {
         return String::new();
     };
@@ -206,7 +206,7 @@ pub fn product(answer: &str) -> String {
     format!("{name} {}", version.split(['-', ',']).next().unwrap_or(version))
 }
 
-pub fn top(shell: &Shell, args: &Top) -> Outcome {
+pub(super) fn top(shell: &Shell, args: &Top) -> Outcome {
     let (info, mut meter, out) = (ServerInfo::find(shell), RateMeter::default(), shell.out());
     let interval = args.interval.max(Duration::from_millis(100));
     let _signal_guard = SignalGuard::all();
@@ -313,7 +313,7 @@ impl Drop for Screen {
 }
 
 /// Sends the word to the session's server. Without a session, uses the first address in `--server`.
-pub fn word(shell: &Shell, word: &str) -> Outcome {
+pub(super) fn word(shell: &Shell, word: &str) -> Outcome {
     if word.len() != 4 || !word.bytes().all(|byte| byte.is_ascii_lowercase()) {
         return Err(Kind::Usage.because("a four-letter word must have four lowercase letters, such as srvr"));
     }

@@ -28,7 +28,7 @@ enum Operation {
     },
 }
 
-pub fn txn(shell: &Shell, mut lines: Vec<String>) -> Outcome {
+pub(super) fn txn(shell: &Shell, mut lines: Vec<String>) -> Outcome {
     if lines.is_empty() {
         if io::stdin().is_terminal() {
             note("One operation on each line: create, set, rm, check. Ctrl-D commits them.");

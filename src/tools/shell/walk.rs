@@ -13,7 +13,7 @@ const PREFETCH_ZNODES: usize = 48;
 
 /// The data to read besides names and stats.
 #[derive(Clone, Copy, Default)]
-pub struct WalkOptions {
+pub(crate) struct WalkOptions {
     pub depth: Option<usize>,
     pub data: bool,
     pub acl: bool,
@@ -22,7 +22,7 @@ pub struct WalkOptions {
 }
 
 #[derive(Default)]
-pub struct Visit {
+pub(crate) struct Visit {
     pub path: String,
     pub depth: usize,
     /// Whether this znode is the last of its siblings.
@@ -38,7 +38,7 @@ struct PendingReads {
     acl: Option<Pending<(Vec<Acl>, Stat)>>,
 }
 
-pub struct Walk<'a> {
+pub(crate) struct Walk<'a> {
     client: &'a Client,
     walk_options: WalkOptions,
     /// The znodes still to visit, each with its requests if they have been sent.
@@ -51,7 +51,10 @@ pub struct Walk<'a> {
 
 /// Calls `each` for every readable znode. Reports the znodes that may not be read, and fails at the end if there were
 /// any.
-pub fn each_readable(visits: impl Iterator<Item = Outcome<Visit>>, mut each: impl FnMut(Visit) -> Outcome) -> Outcome {
+pub(crate) fn each_readable(
+    visits: impl Iterator<Item = Outcome<Visit>>,
+    mut each: impl FnMut(Visit) -> Outcome,
+) -> Outcome {
     let mut denied = 0;
     for visit in visits {
         match visit {
@@ -69,12 +72,12 @@ pub fn each_readable(visits: impl Iterator<Item = Outcome<Visit>>, mut each: imp
 }
 
 impl Walk<'_> {
-    pub fn new<'a>(client: &'a Client, root: &str, walk_options: WalkOptions) -> Walk<'a> {
+    pub(crate) fn new<'a>(client: &'a Client, root: &str, walk_options: WalkOptions) -> Walk<'a> {
         let stack = vec![(Visit { path: root.to_owned(), ..Visit::default() }, None)];
         Walk { client, walk_options, stack, count: 0, progress: Progress::start(), denied: Vec::new() }
     }
 
-    pub fn each_readable(self, each: impl FnMut(Visit) -> Outcome) -> Outcome {
+    pub(crate) fn each_readable(self, each: impl FnMut(Visit) -> Outcome) -> Outcome {
         each_readable(self, each)
     }
 

@@ -24,7 +24,7 @@ use crate::error::{Explain, Outcome};
 const BACKLOG: usize = 16_384;
 
 #[derive(Debug, Args)]
-pub struct Subject {
+pub(crate) struct Subject {
     #[arg(default_value = ".")]
     path: String,
     /// Include all descendants
@@ -36,7 +36,7 @@ pub struct Subject {
 }
 
 #[derive(Debug, Args)]
-pub struct Watch {
+pub(crate) struct Watch {
     #[command(flatten)]
     subject: Subject,
     /// Begin with the event `start`, once the watch is set
@@ -48,13 +48,13 @@ pub struct Watch {
 }
 
 /// The events of one session.
-pub struct Events {
+pub(super) struct Events {
     queue: Receiver<Event>,
     has_overflowed: Arc<AtomicBool>,
 }
 
 impl Events {
-    pub fn of(client: &Client) -> Events {
+    pub(super) fn of(client: &Client) -> Events {
         let ((sender, queue), has_overflowed) = (sync_channel(BACKLOG), Arc::new(AtomicBool::new(false)));
         let flag = has_overflowed.clone();
         client.listen(move |event| sender.try_send(event).unwrap_or_else(|_| flag.store(true, SeqCst)));
@@ -62,13 +62,13 @@ impl Events {
     }
 
     /// Returns the next event, or `None` after `POLL_INTERVAL`, so that the caller can check for signals.
-    pub fn poll(&self) -> Option<Event> {
+    pub(super) fn poll(&self) -> Option<Event> {
         self.queue.recv_timeout(POLL_INTERVAL).ok()
     }
 }
 
 /// Waits for a new session as long as it takes.
-pub fn reconnect(options: &Options) -> Outcome<Client> {
+pub(super) fn reconnect(options: &Options) -> Outcome<Client> {
     loop {
         signals::check()?;
         match Client::connect_in_order(options) {
@@ -160,7 +160,7 @@ fn print(shell: &Shell, event: &str, path: &str, value: Option<Cell>) -> Outcome
     out.row(&["time", "event", "path", "value"], &row)
 }
 
-pub fn watch(shell: &Shell, args: &Watch) -> Outcome {
+pub(super) fn watch(shell: &Shell, args: &Watch) -> Outcome {
     let _signal_guard = SignalGuard::all();
     let mut feed = Feed::open(shell, &args.subject)?;
     for number in 0..args.subject.count.unwrap_or(u64::MAX) {
@@ -181,7 +181,7 @@ pub fn watch(shell: &Shell, args: &Watch) -> Outcome {
     Ok(())
 }
 
-pub fn tail(shell: &Shell, args: &Subject) -> Outcome {
+pub(super) fn tail(shell: &Shell, args: &Subject) -> Outcome {
     let _signal_guard = SignalGuard::all();
     let mut feed = Feed::open(shell, args)?;
     let (mut first, mut remaining) = (Some(("start", feed.path.clone())), args.count.unwrap_or(u64::MAX));

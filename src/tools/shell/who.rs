@@ -11,17 +11,17 @@ use super::walk::{Visit, Walk, WalkOptions};
 use crate::error::{Explain, Outcome};
 
 /// A table cell for `text`. An empty text means that the value is unknown.
-pub fn text_or_none(text: &str) -> Cell {
+pub(super) fn text_or_none(text: &str) -> Cell {
     if text.is_empty() { Cell::None } else { Cell::text(text) }
 }
 
-pub fn member(peer: &ClientInfo) -> Cell {
+pub(super) fn member(peer: &ClientInfo) -> Cell {
     peer.member.as_ref().map_or(Cell::None, Cell::text)
 }
 
 /// Lists the owners of the ephemeral znodes at or directly below `path`. Their roles are inferred from the names that
 /// well-known recipes (locks, elections, group membership) give to znodes.
-pub fn who(shell: &Shell, path: &str) -> Outcome {
+pub(super) fn who(shell: &Shell, path: &str) -> Outcome {
     let (path, client) = (shell.path(path)?, shell.client()?);
     let walk = Walk::new(&client, &path, WalkOptions { depth: Some(1), data: true, ..WalkOptions::default() });
     let ephemeral = walk.filter(|visit| !visit.as_ref().is_ok_and(|visit| visit.stat.ephemeral_owner.0 == 0));
@@ -67,7 +67,7 @@ pub fn who(shell: &Shell, path: &str) -> Outcome {
     shell.out().table(&keys[..columns], &roles.iter().zip(&sessions).map(row).collect::<Vec<_>>())
 }
 
-pub fn owner(shell: &Shell, path: &str) -> Outcome {
+pub(super) fn owner(shell: &Shell, path: &str) -> Outcome {
     let path = shell.path(path)?;
     let stat = shell.client()?.stat(&path, false).wait().about(&path)?;
     if stat.ephemeral_owner.0 == 0 {
@@ -89,7 +89,7 @@ pub fn owner(shell: &Shell, path: &str) -> Outcome {
     shell.out().record(&["session", "host", "port", "user", "member", "connected"], &row)
 }
 
-pub fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome {
+pub(super) fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome {
     let path = shell.path(path)?;
     // Connect first, to report a connection or login error. `ServerInfo::find` would ignore it.
     shell.client()?;
@@ -106,7 +106,7 @@ pub fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome {
     shell.out().table(&["session", "host", "member", "kinds"], &watchers.iter().map(row).collect::<Vec<_>>())
 }
 
-pub fn who_am_i(shell: &Shell) -> Outcome {
+pub(super) fn who_am_i(shell: &Shell) -> Outcome {
     let ids = shell.client()?.who_am_i().wait().about("whoami, which ZooKeeper has since 3.7")?;
     let rows: Vec<_> = ids.iter().map(|id| vec![Cell::text(&id.scheme), Cell::text(&id.id)]).collect();
     shell.out().table(&["scheme", "id"], &rows)

@@ -22,7 +22,7 @@ use crate::error::{Explain, Outcome};
 const VALUE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug, Args)]
-pub struct Content {
+pub(super) struct Content {
     /// The value, as text
     #[arg(allow_negative_numbers = true)]
     value: Option<String>,
@@ -41,7 +41,7 @@ impl Content {
     }
 }
 
-pub fn read_value(source: impl Read) -> Outcome<Vec<u8>> {
+pub(super) fn read_value(source: impl Read) -> Outcome<Vec<u8>> {
     let mut bytes = Vec::new();
     if source.take(VALUE_BYTES_MAX).read_to_end(&mut bytes)? as u64 == VALUE_BYTES_MAX {
         return Err(Kind::Usage.because("this is too large for a znode"));
@@ -50,7 +50,7 @@ pub fn read_value(source: impl Read) -> Outcome<Vec<u8>> {
 }
 
 #[derive(Debug, Args)]
-pub struct Create {
+pub(crate) struct Create {
     #[command(flatten)]
     pub node: NodeArgs,
     /// Create missing parents, too
@@ -62,7 +62,7 @@ pub struct Create {
 }
 
 #[derive(Debug, Args)]
-pub struct NodeArgs {
+pub(crate) struct NodeArgs {
     pub path: String,
     #[command(flatten)]
     content: Content,
@@ -84,7 +84,7 @@ pub struct NodeArgs {
 }
 
 impl NodeArgs {
-    pub fn build(&self, shell: &Shell) -> Outcome<NewNode> {
+    pub(crate) fn build(&self, shell: &Shell) -> Outcome<NewNode> {
         let mut path = shell.path(&self.path)?;
         // Keep a trailing slash, so that the sequence number becomes the name of a child.
         if self.sequential && self.path.ends_with('/') && path != "/" {
@@ -102,7 +102,7 @@ impl NodeArgs {
     }
 }
 
-pub fn create(shell: &Shell, args: &Create) -> Outcome {
+pub(super) fn create(shell: &Shell, args: &Create) -> Outcome {
     let node = args.node.build(shell)?;
     if shell.may_write([("create", node.path.as_str())])? {
         let path = if args.if_absent {
@@ -157,7 +157,7 @@ fn with_write_context<T>(result: Result<T, Error>, path: &str, size: usize) -> O
 }
 
 #[derive(Debug, Args)]
-pub struct Set {
+pub(crate) struct Set {
     pub path: String,
     #[command(flatten)]
     content: Content,
@@ -168,13 +168,13 @@ pub struct Set {
 
 impl Set {
     /// The path, the value and the version.
-    pub fn build(&self, shell: &Shell) -> Outcome<(String, Vec<u8>, i32)> {
+    pub(crate) fn build(&self, shell: &Shell) -> Outcome<(String, Vec<u8>, i32)> {
         let data = self.content.read()?.ok_or_else(|| Kind::Usage.because("set needs a value, or --file"))?;
         Ok((shell.path(&self.path)?, data, self.if_version.unwrap_or(ANY_VERSION)))
     }
 }
 
-pub fn set(shell: &Shell, args: &Set) -> Outcome {
+pub(super) fn set(shell: &Shell, args: &Set) -> Outcome {
     let (path, data, version) = args.build(shell)?;
     if shell.may_write([("set", path.as_str())])? {
         let size = data.len();
@@ -187,7 +187,7 @@ pub fn set(shell: &Shell, args: &Set) -> Outcome {
 }
 
 #[derive(Debug, Args)]
-pub struct Touch {
+pub(crate) struct Touch {
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<String>,
     /// Create missing parents, too
@@ -195,7 +195,7 @@ pub struct Touch {
     parents: bool,
 }
 
-pub fn touch(shell: &Shell, args: &Touch) -> Outcome {
+pub(super) fn touch(shell: &Shell, args: &Touch) -> Outcome {
     for path in &args.paths {
         let (path, client) = (shell.path(path)?, shell.client()?);
         let touched = match client.get(&path, false).found().about(&path)? {
@@ -212,7 +212,7 @@ pub fn touch(shell: &Shell, args: &Touch) -> Outcome {
 }
 
 #[derive(Debug, Args)]
-pub struct Rm {
+pub(crate) struct Rm {
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<String>,
     /// Include all descendants
@@ -229,7 +229,7 @@ pub struct Rm {
     if_version: Option<i32>,
 }
 
-pub fn rm(shell: &Shell, args: &Rm) -> Outcome {
+pub(super) fn rm(shell: &Shell, args: &Rm) -> Outcome {
     for path in &args.paths {
         let path = shell.path(path)?;
         match if args.recursive { remove_tree(shell, &path, args) } else { remove(shell, &path, args.if_version) } {

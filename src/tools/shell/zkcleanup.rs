@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 use super::installation::{Installation, read_properties};
 use crate::error::{CommandError, Form};
 
-pub fn run(installation: Installation, words: &[String]) -> ExitCode {
+pub(super) fn run(installation: Installation, words: &[String]) -> ExitCode {
     let Err(why) = purge(&installation, words);
     CommandError::new("RK2114", why).report(Form::Text).into()
 }

@@ -28,7 +28,7 @@ struct Server {
     file: PathBuf,
 }
 
-pub fn run(installation: Installation, words: &[String]) -> ExitCode {
+pub(super) fn run(installation: Installation, words: &[String]) -> ExitCode {
     let name = words.get(1).map(String::as_str).or(installation.variable("ZOOCFG")).unwrap_or("zoo.cfg");
     let file = if name.contains('/') { name.into() } else { installation.config_dir.join(name) };
     err(format!("Using config: {}", file.display()));

@@ -6,7 +6,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 /// `files`: names and contents. `modified`: seconds since 1970.
-pub fn pack(files: &[(String, String)], modified: u64) -> io::Result<Vec<u8>> {
+pub(super) fn pack(files: &[(String, String)], modified: u64) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     for (name, content) in files {
         let mut header = tar::Header::new_ustar();

@@ -31,20 +31,20 @@ pub(super) fn with_hard_timeout<T: Send + 'static>(
     receiver.recv_timeout(options.connect_timeout + GRACE).unwrap_or_else(late)
 }
 
-pub fn word(options: &Options, server: &PeerAddress, word: &'static str) -> Result<String, Error> {
+pub(crate) fn word(options: &Options, server: &PeerAddress, word: &'static str) -> Result<String, Error> {
     with_hard_timeout(options, server, move |options, server| ringkeeper_client::ask(options, server, word))
 }
 
 /// An answer to `srvr`.
 #[derive(Clone, Debug)]
-pub struct Srvr {
+pub(crate) struct Srvr {
     pub answer: Answer,
     /// Empty if no server has answered.
     pub text: String,
 }
 
 impl Srvr {
-    pub fn ask(options: &Options, server: &PeerAddress) -> Srvr {
+    pub(crate) fn ask(options: &Options, server: &PeerAddress) -> Srvr {
         let response = with_hard_timeout(options, server, |options, server| {
             let response = ringkeeper_client::ask(options, server, "srvr");
             why_no_answer(options, server, &response).map_or(response, |why| Err(Error::Unreachable(why)))
@@ -52,27 +52,27 @@ impl Srvr {
         Srvr::of(server, response)
     }
 
-    pub fn of(server: &PeerAddress, response: Result<String, Error>) -> Srvr {
+    pub(crate) fn of(server: &PeerAddress, response: Result<String, Error>) -> Srvr {
         let answer = Answer::of(server, response.clone());
         let text = response.ok().filter(|text| answer == Answer::NotServing || field(text, "Mode").is_some());
         Srvr { answer, text: text.unwrap_or_default() }
     }
 
-    pub fn silent(why: String) -> Srvr {
+    pub(crate) fn silent(why: String) -> Srvr {
         Srvr { answer: Answer::Silent(why), text: String::new() }
     }
 
-    pub fn field(&self, name: &str) -> Option<&str> {
+    pub(crate) fn field(&self, name: &str) -> Option<&str> {
         field(&self.text, name)
     }
 
-    pub fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         matches!(self.answer, Answer::Serving { .. })
     }
 }
 
 /// What a short session has revealed about a server.
-pub struct Session {
+pub(crate) struct Session {
     /// The low byte of the server's id.
     pub server: u8,
     /// The member list. `None` on a standalone server, or if this user may not read it (`is_list_refused`).
@@ -81,7 +81,7 @@ pub struct Session {
 }
 
 /// Opens a session, reads the list of members, and closes the session.
-pub fn session(options: &Options, server: &PeerAddress) -> Result<Session, Error> {
+pub(crate) fn session(options: &Options, server: &PeerAddress) -> Result<Session, Error> {
     with_hard_timeout(options, server, |options, _| {
         let session = Client::connect_in_order(options)?;
         let (server, list) = (session.status().session.server(), read_member_list(&session));
@@ -91,7 +91,7 @@ pub fn session(options: &Options, server: &PeerAddress) -> Result<Session, Error
 }
 
 /// `GET`, with the login of `options`.
-pub fn get(options: &Options, admin: &AdminAddress, target: &'static str) -> Result<Value, Error> {
+pub(crate) fn get(options: &Options, admin: &AdminAddress, target: &'static str) -> Result<Value, Error> {
     let name = admin.to_string();
     let body = with_hard_timeout(options, &admin.at, move |options, _| {
         http::request_logged_in(options, &name, "GET", target)
@@ -104,7 +104,7 @@ pub fn get(options: &Options, admin: &AdminAddress, target: &'static str) -> Res
 }
 
 /// Whether the two addresses resolve to the same socket address.
-pub fn is_same(options: &Options, one: &PeerAddress, other: &PeerAddress) -> bool {
+pub(crate) fn is_same(options: &Options, one: &PeerAddress, other: &PeerAddress) -> bool {
     let resolved = |at| {
         let resolve = |_: &Options, at: &PeerAddress| Ok((&*at.host, at.port).to_socket_addrs().ok());
         Vec::from_iter(with_hard_timeout(options, at, resolve).ok().flatten().into_iter().flatten())
@@ -117,7 +117,7 @@ pub fn is_same(options: &Options, one: &PeerAddress, other: &PeerAddress) -> boo
 }
 
 /// Runs two closures in parallel.
-pub fn in_parallel<A: Send, B>(one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
+pub(crate) fn in_parallel<A: Send, B>(one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
     std::thread::scope(|scope| {
         let (thread, other) = (scope.spawn(one), other());
         (thread.join().expect("asking does not panic"), other)

@@ -15,7 +15,7 @@ const STOPPED_SECONDS: std::ops::Range<i64> = 60..7 * 86_400;
 const OLD_SECONDS: i64 = 2 * 86_400;
 
 /// In seconds: the age of the newest backup, of the last poll of `backup save --follow`, and of the oldest history.
-pub struct Ages<'a> {
+pub(super) struct Ages<'a> {
     pub ensemble: &'a Provenance,
     pub backup: Option<i64>,
     pub followed: Option<i64>,
@@ -30,7 +30,7 @@ fn format_seconds(seconds: i64) -> String {
 
 impl Ages<'_> {
     /// Returns `None` if no member reports these ages.
-    pub fn of(observed: &Observed) -> Option<Ages<'_>> {
+    pub(super) fn of(observed: &Observed) -> Option<Ages<'_>> {
         let reports = || observed.servers.iter().filter_map(Server::identity).filter(|it| !it.ages.is_empty());
         // A member reports -1 if it has no such age. It knows only of the backups that were taken from it.
         let all = |name: &'static str| reports().filter_map(move |it| it.ages.get(name).copied()).filter(|it| *it >= 0);
@@ -43,7 +43,7 @@ impl Ages<'_> {
         })
     }
 
-    pub fn line(&self) -> String {
+    pub(super) fn line(&self) -> String {
         let history = self.history.map_or("is off".to_owned(), |it| format!("reaches back {}", format_seconds(it)));
         let backup = self
             .backup
@@ -52,7 +52,7 @@ impl Ages<'_> {
         format!("This is {}. The history {history}. {backup}{doubt}.", self.ensemble)
     }
 
-    pub fn warning(&self) -> Option<String> {
+    pub(super) fn warning(&self) -> Option<String> {
         match (self.followed, self.backup) {
             (Some(age), _) if STOPPED_SECONDS.contains(&age) => {
                 Some(format!("`backup save --follow` has fetched nothing for {}", format_seconds(age)))

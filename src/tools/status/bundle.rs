@@ -37,7 +37,7 @@ const PARTS: [Part; 6] = [
 /// A name, and the content or why there is none.
 type Collected = (String, Result<String, String>);
 
-pub fn check_target(file: &Path) -> Result<(), String> {
+pub(super) fn check_target(file: &Path) -> Result<(), String> {
     match file.symlink_metadata() {
         _ if file == Path::new("-") => {
             Err("the bundle cannot go to standard output, which shows the status; give --bundle the name of a file"
@@ -52,7 +52,7 @@ pub fn check_target(file: &Path) -> Result<(), String> {
 /// Collects the files, and writes the archive to `file`. Returns a message for the operator.
 ///
 /// Addresses in `--server` that match no member get directories too.
-pub fn write(file: &Path, options: &Options, observed: &Observed, verdict: &Verdict) -> Result<String, String> {
+pub(super) fn write(file: &Path, options: &Options, observed: &Observed, verdict: &Verdict) -> Result<String, String> {
     let servers = Vec::from_iter(observed.servers.iter().chain(&observed.unmatched_addresses).enumerate());
     let collected: Vec<Vec<Collected>> = at_once(&servers, |(at, server)| {
         // If the member list is unknown (`roll` is `None`), two addresses may belong to the same server. The

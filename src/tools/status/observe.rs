@@ -20,7 +20,7 @@ use crate::operate::comma_separated;
 use crate::operate::roll::{PORT_UNKNOWN, client_ports, forwarded_ports, has_exact_port};
 
 #[derive(Debug, Default)]
-pub struct Observed {
+pub(super) struct Observed {
     /// `None`: the list of members is not known, or there is none.
     pub roll: Option<Roll>,
     /// The member list dates from a server's start, so it may miss a later reconfig.
@@ -41,7 +41,7 @@ pub struct Observed {
 }
 
 #[derive(Debug)]
-pub struct Server {
+pub(super) struct Server {
     pub id: Option<ServerId>,
     pub address: Option<PeerAddress>,
     /// The server was not queried, because its client port is unknown.
@@ -52,7 +52,7 @@ pub struct Server {
 
 /// An admin port that is known to be this server's.
 #[derive(Clone, Debug)]
-pub struct Admin {
+pub(super) struct Admin {
     pub address: AdminAddress,
     pub identity: Identity,
     /// The console's health page.
@@ -123,7 +123,7 @@ struct Discovery<'a> {
     admins: BTreeMap<AdminAddress, Result<Identity, String>>,
 }
 
-pub fn observe(options: &Options, explicit_admins: &[AdminAddress]) -> Observed {
+pub(super) fn observe(options: &Options, explicit_admins: &[AdminAddress]) -> Observed {
     let mut discovery = Discovery { options, explicit_admins, seeds: Vec::new(), admins: BTreeMap::new() };
     let (mut addresses, mut seen) = (options.servers.clone(), BTreeSet::new());
     addresses.retain(|it| seen.insert(it.clone()));
@@ -380,12 +380,12 @@ pub(super) fn match_the_rest(servers: &mut [Server], unmatched_addresses: &mut V
 
 impl Observed {
     /// The voters that the leader cannot connect to.
-    pub fn undialable(&self, roll: &Roll) -> Undialable {
+    pub(super) fn undialable(&self, roll: &Roll) -> Undialable {
         Undialable::of(roll, self.servers.iter().map(|it| &it.srvr.text))
     }
 
     /// Reads both ports, because a member without a leader reports certificate problems only on its admin port.
-    pub fn certificate_problems(&self) -> BTreeSet<&str> {
+    pub(super) fn certificate_problems(&self) -> BTreeSet<&str> {
         let at_admin_ports = self.servers.iter().filter_map(Server::identity).flat_map(|it| &it.certificate_problems);
         let at_client_ports = self.servers.iter().flat_map(|it| certificate_problems(&it.srvr.text));
         at_client_ports.chain(at_admin_ports.map(String::as_str)).collect()
@@ -394,7 +394,7 @@ impl Observed {
 
 impl Server {
     /// The web console uses the same names for these states.
-    pub fn state(&self) -> &str {
+    pub(super) fn state(&self) -> &str {
         match self.srvr.field("Mode") {
             Some(mode) => mode,
             None if self.is_port_unknown => "unknown",
@@ -403,23 +403,23 @@ impl Server {
         }
     }
 
-    pub fn is_pod(&self) -> bool {
+    pub(super) fn is_pod(&self) -> bool {
         self.address.as_ref().is_some_and(|at| at.host.contains(".svc."))
     }
 
-    pub fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         match (self.id, &self.address) {
             (Some(id), _) => id.to_string(),
             (None, address) => comma_separated(address),
         }
     }
 
-    pub fn identity(&self) -> Option<&Identity> {
+    pub(super) fn identity(&self) -> Option<&Identity> {
         self.admin.as_ref().ok().map(|admin| &admin.identity)
     }
 
     /// The server's `jute.maxbuffer`. Releases before 0.3 report it only on their health page.
-    pub fn jute_maxbuffer(&self) -> Option<u64> {
+    pub(super) fn jute_maxbuffer(&self) -> Option<u64> {
         let admin = self.admin.as_ref().ok()?;
         admin.identity.jute_maxbuffer.or_else(|| {
             let settings = admin.health.as_ref().ok()?["settings"].as_array()?;
@@ -427,7 +427,7 @@ impl Server {
         })
     }
 
-    pub fn version(&self) -> Option<&str> {
+    pub(super) fn version(&self) -> Option<&str> {
         self.srvr.field("Zookeeper version").or_else(|| self.identity()?.version.as_deref())
     }
 }

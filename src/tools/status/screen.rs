@@ -108,7 +108,7 @@ fn rows(observed: &Observed) -> Vec<Row<'_>> {
     observed.servers.iter().chain(&observed.unmatched_addresses).map(|it| Row::of(it, observed)).collect()
 }
 
-pub fn json(observed: &Observed, verdict: &Verdict) -> Value {
+pub(super) fn json(observed: &Observed, verdict: &Verdict) -> Value {
     let (roll, ages) = (observed.roll.as_ref(), Ages::of(observed));
     json!({
         "condition": verdict.condition.name(),
@@ -125,7 +125,7 @@ pub fn json(observed: &Observed, verdict: &Verdict) -> Value {
     })
 }
 
-pub fn text(observed: &Observed, verdict: &Verdict, has_colour: bool) -> String {
+pub(super) fn text(observed: &Observed, verdict: &Verdict, has_colour: bool) -> String {
     let painted = |colour: AnsiColor, text: &str| {
         let style = if has_colour { colour.on_default().bold() } else { Style::new() };
         format!("{style}{text}{style:#}")

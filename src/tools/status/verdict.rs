@@ -20,7 +20,7 @@ use crate::operate::roll::{APACHE, LIST_REFUSED, release};
 use crate::operate::server_list;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Condition {
+pub(super) enum Condition {
     Good,
     Degraded,
     NoQuorum,
@@ -28,18 +28,18 @@ pub enum Condition {
 }
 
 impl Condition {
-    pub fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         ["good", "degraded", "no quorum", "nobody answers"][self as usize]
     }
 
-    pub fn exit_code(self) -> u8 {
+    pub(super) fn exit_code(self) -> u8 {
         [0, 3, 4, 5][self as usize]
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Level {
+pub(super) enum Level {
     /// Makes the condition at least `Degraded`.
     Problem,
     Warning,
@@ -48,7 +48,7 @@ pub enum Level {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Finding {
+pub(super) struct Finding {
     pub level: Level,
     /// Ids, or addresses where those are not known. Empty if it is about the whole ensemble.
     pub servers: Vec<String>,
@@ -57,7 +57,7 @@ pub struct Finding {
 }
 
 #[derive(Debug)]
-pub struct Verdict {
+pub(super) struct Verdict {
     pub condition: Condition,
     pub summary: String,
     /// The most urgent is first.
@@ -84,7 +84,7 @@ const RECOVER: &str = "If that is impossible: `ringkeeper help recover`";
 const CHOOSE_DATA: &str = "No data was changed; `ringkeeper inspect` shows each member's data. Stop the members whose data is \
     not wanted, move the directory `ringkeeper` out of their dataDir and dataLogDir, and start them. More: `ringkeeper explain RK3207`";
 
-pub fn evaluate(observed: &Observed) -> Verdict {
+pub(super) fn evaluate(observed: &Observed) -> Verdict {
     let mut found = Findings::default();
     let all_servers = || observed.servers.iter().chain(&observed.unmatched_addresses);
     let (worst, summary) = match &observed.roll {

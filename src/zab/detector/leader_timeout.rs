@@ -26,7 +26,7 @@ const GAPS_MAX: usize = 9;
 const GAPS_MIN: usize = 2; // Of two, the longer counts: after a stall the first pings may come at once.
 
 #[derive(Clone, Copy, Debug)]
-pub enum LeaderKind {
+pub(crate) enum LeaderKind {
     /// Grants leases, or has not shown otherwise yet.
     Ringkeeper,
     /// Has shown that it does not support leases, like Apache ZooKeeper.
@@ -34,7 +34,7 @@ pub enum LeaderKind {
 }
 
 #[derive(Debug)]
-pub struct LeaderTimeout {
+pub(crate) struct LeaderTimeout {
     /// The lowest limit. The caller sets it from `ringkeeper.leaderTimeoutMs` and recent false alarms.
     pub timeout_min_ms: u64,
     /// `syncLimit`: the highest limit.
@@ -53,7 +53,7 @@ pub struct LeaderTimeout {
 }
 
 impl LeaderTimeout {
-    pub fn new(sync_ms: u64, now: Instant) -> LeaderTimeout {
+    pub(crate) fn new(sync_ms: u64, now: Instant) -> LeaderTimeout {
         LeaderTimeout {
             timeout_min_ms: limits::LEADER_TIMEOUT_MS,
             sync_ms,
@@ -66,17 +66,17 @@ impl LeaderTimeout {
     }
 
     /// Synchronization is over: pings come from now on.
-    pub fn begin(&mut self, now: Instant) {
+    pub(crate) fn begin(&mut self, now: Instant) {
         self.last_ping = None;
         self.on_received(now);
     }
 
-    pub fn on_received(&mut self, now: Instant) {
+    pub(crate) fn on_received(&mut self, now: Instant) {
         self.silent_ms = 0;
         self.last_check = now;
     }
 
-    pub fn on_ping(&mut self, now: Instant) {
+    pub(crate) fn on_ping(&mut self, now: Instant) {
         if let Some(last) = self.last_ping.replace(now) {
             let gap = now.micros_since(last);
             if self.gaps_us.len() == GAPS_MAX {
@@ -88,7 +88,7 @@ impl LeaderTimeout {
     }
 
     /// How long the leader has been silent while this server was running. Call it about every 100 ms.
-    pub fn silent_ms(&mut self, now: Instant) -> u64 {
+    pub(crate) fn silent_ms(&mut self, now: Instant) -> u64 {
         // If more than `OWN_PAUSE_MS` has passed since the last check, this server was paused. The excess does not
         // count.
         self.silent_ms += now.millis_since(self.last_check).min(OWN_PAUSE_MS);
@@ -101,12 +101,12 @@ impl LeaderTimeout {
 
     /// How long the leader may be silent. Late pings raise the limit to at most 1 s (`LATE_PINGS_TIMEOUT_MS`). That
     /// value also applies until enough pings have been measured.
-    pub fn limit_ms(&self, leader: LeaderKind) -> u64 {
+    pub(crate) fn limit_ms(&self, leader: LeaderKind) -> u64 {
         self.limit_with_minimum(self.timeout_min_ms, leader)
     }
 
     /// As [`LeaderTimeout::limit_ms`], with another lowest limit.
-    pub fn limit_with_minimum(&self, timeout_min_ms: u64, leader: LeaderKind) -> u64 {
+    pub(crate) fn limit_with_minimum(&self, timeout_min_ms: u64, leader: LeaderKind) -> u64 {
         if let LeaderKind::PlainZab = leader {
             return self.sync_ms;
         }

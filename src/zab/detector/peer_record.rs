@@ -7,7 +7,7 @@ use super::RoundTrip;
 use super::timers::HEARD_WITHIN_MS;
 
 #[derive(Debug, Default)]
-pub struct PeerRecord {
+pub(crate) struct PeerRecord {
     /// When the peer last sent something to the election port. Cleared when an election begins, or when this server
     /// starts to suspect its leader.
     pub last_received_at: Option<Instant>,
@@ -21,12 +21,12 @@ pub struct PeerRecord {
 }
 
 impl PeerRecord {
-    pub fn has_sent_recently(&self, now: Instant) -> bool {
+    pub(crate) fn has_sent_recently(&self, now: Instant) -> bool {
         self.last_received_at.is_some_and(|heard| now.millis_since(heard) <= HEARD_WITHIN_MS)
     }
 
     /// The extra time that timeouts allow for this peer's round trip.
-    pub fn distance_ms(&self) -> u64 {
+    pub(crate) fn distance_ms(&self) -> u64 {
         self.round_trip.distance_ms()
     }
 }

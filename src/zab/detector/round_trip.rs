@@ -11,7 +11,7 @@ const ROUND_TRIPS_PER_DIAL: u64 = 2;
 const RISE_DIVISOR: u64 = 16;
 
 #[derive(Debug, Default)]
-pub struct RoundTrip {
+pub(crate) struct RoundTrip {
     /// The shortest sample, which estimates the round trip without queueing. Never increases.
     shortest_us: Option<u64>,
     /// `shortest_us` is the least of two samples or more.
@@ -22,7 +22,7 @@ pub struct RoundTrip {
 }
 
 impl RoundTrip {
-    pub fn on_dial(&mut self, took_ms: u64) {
+    pub(crate) fn on_dial(&mut self, took_ms: u64) {
         // If the first SYN is lost, the kernel resends it after a second. Such a dial says nothing about the round
         // trip, so ignore it. The retry can appear slightly early on our clock, so `PING_MS` (50 ms) serves as a
         // margin.
@@ -33,7 +33,7 @@ impl RoundTrip {
         }
     }
 
-    pub fn on_answer(&mut self, took_us: u64) {
+    pub(crate) fn on_answer(&mut self, took_us: u64) {
         // An answer may have waited in a queue for seconds. So it can lower `shortest_us`, but is never the first
         // sample.
         if self.shortest_us.is_some_and(|shortest_us| took_us < shortest_us) {
@@ -51,12 +51,12 @@ impl RoundTrip {
     }
 
     /// `None` before the first answer.
-    pub fn recent_us(&self) -> Option<u64> {
+    pub(crate) fn recent_us(&self) -> Option<u64> {
         self.recent_us
     }
 
     /// The extra time that timeouts allow for this peer: enough for one dial in each direction.
-    pub fn distance_ms(&self) -> u64 {
+    pub(crate) fn distance_ms(&self) -> u64 {
         let dial_ms = self.shortest_us.unwrap_or(0) * ROUND_TRIPS_PER_DIAL / 1000;
         // One slow dial may only mean that a process was paused. So cap the result at 300 ms until there is a second
         // sample. If the peer really is far away, a timeout causes another dial, which provides that sample.

@@ -131,13 +131,13 @@ pub(super) mod tests {
     use crate::detector::timers::recovery_ms;
     use crate::view::tests::view_of;
 
-    pub const LEADER: ServerId = ServerId(3);
+    pub(crate) const LEADER: ServerId = ServerId(3);
     const OTHER: ServerId = ServerId(2);
     const EPOCH: i64 = 5;
     const SILENCE: Verdict = Verdict::Elect(Cause::Silence);
 
     /// Server 1, with the default settings.
-    pub fn follower(view: &View) -> Situation<'_> {
+    pub(crate) fn follower(view: &View) -> Situation<'_> {
         Situation {
             me: ServerId(1),
             view,
@@ -154,12 +154,12 @@ pub(super) mod tests {
         }
     }
 
-    pub fn answer(state: PeerState) -> Notification {
+    pub(crate) fn answer(state: PeerState) -> Notification {
         let zxid = Zxid::begin_of(EPOCH);
         Notification { state, leader: LEADER, zxid, election_epoch: 1, peer_epoch: EPOCH, version: 2, config: None }
     }
 
-    pub fn question() -> Notification {
+    pub(crate) fn question() -> Notification {
         Notification { zxid: Zxid::NONE, election_epoch: 0, peer_epoch: 1, ..answer(PeerState::Looking) }
     }
 

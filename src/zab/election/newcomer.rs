@@ -11,7 +11,7 @@ use crate::{View, Vote};
 
 /// The election state of a server that withholds its vote because its disk is empty.
 #[derive(Debug)]
-pub struct Newcomer {
+pub(super) struct Newcomer {
     /// The other voters whose latest vote shows that they have no transactions.
     pub empty_voters: BTreeSet<ServerId>,
     /// The best vote among the empty servers. Its zxid is always 0, but one of them may already have begun an epoch.
@@ -21,7 +21,7 @@ pub struct Newcomer {
 impl Newcomer {
     /// Records whether the sender is empty. An empty server sends `Zxid::NONE` (-1) while it withholds its vote, and
     /// zxid 0 once it votes.
-    pub fn on_vote(&mut self, from: ServerId, vote: Vote, view: &View) {
+    pub(super) fn on_vote(&mut self, from: ServerId, vote: Vote, view: &View) {
         // A server that has adopted an epoch but votes without a zxid is not empty: it cannot read its data.
         let is_damaged = vote.zxid == Zxid::NONE && vote.peer_epoch > 0;
         if vote.zxid > Zxid::ZERO || is_damaged {
@@ -34,7 +34,7 @@ impl Newcomer {
         }
     }
 
-    pub fn may_vote(&self, me: ServerId, view: &View) -> bool {
+    pub(super) fn may_vote(&self, me: ServerId, view: &View) -> bool {
         view.voters().all(|voter| voter == me || self.empty_voters.contains(&voter))
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn is_from_prepared(notification: &Notification) -> bool {
 impl Prepared {
     /// Classifies the sender's data. `Zxid::NONE` means that it does not vote: with epoch 0 its disk is empty, and with
     /// a higher epoch its data is unreadable.
-    pub fn on_notification(&mut self, from: ServerId, notification: &Notification) {
+    pub(super) fn on_notification(&mut self, from: ServerId, notification: &Notification) {
         let data = match (notification.zxid, notification.peer_epoch) {
             _ if notification.state != PeerState::Looking => VoterData::HasServed,
             _ if is_from_prepared(notification) => VoterData::Prepared,
@@ -69,7 +69,7 @@ impl Prepared {
     }
 
     /// Whether both this server and `voter` are prepared, and this server still waits for the other voters.
-    pub fn waits_together_with(&self, voter: ServerId) -> bool {
+    pub(super) fn waits_together_with(&self, voter: ServerId) -> bool {
         !self.has_vote && self.voters.get(&voter) == Some(&VoterData::Prepared)
     }
 

@@ -38,13 +38,13 @@ struct LastVote {
 }
 
 impl Candidacy {
-    pub fn begin(&mut self, now: Instant) {
+    pub(super) fn begin(&mut self, now: Instant) {
         self.looking_since = now;
         self.last_votes.clear();
     }
 
     /// Whether every running voter has had the time to answer in this election.
-    pub fn has_waited_for_all(&self, now: Instant) -> bool {
+    pub(super) fn has_waited_for_all(&self, now: Instant) -> bool {
         now.millis_since(self.looking_since) >= HEARD_WITHIN_MS
     }
 }

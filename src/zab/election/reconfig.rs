@@ -39,7 +39,7 @@ const CANDIDATES_MAX: usize = 256;
 
 /// What this server knows of itself beyond the view: whether it should be a candidate as a joiner, and its host.
 #[derive(Debug, Default)]
-pub struct OwnState {
+pub(super) struct OwnState {
     /// Epoch and last zxid on this server's disk.
     pub log_position: (Epoch, Zxid),
     /// A server with a shorter log than this one was elected, and no epoch has begun since.

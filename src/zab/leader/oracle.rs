@@ -34,17 +34,17 @@ struct OracleQuestion {
 }
 
 impl Oracle {
-    pub fn new(is_configured: bool) -> Oracle {
+    pub(super) fn new(is_configured: bool) -> Oracle {
         Oracle { is_configured, pending_question: None, granted: None }
     }
 
     /// The zxid up to which this server may commit alone. `Some` only while [`Leader::on_oracle`] acts on a yes.
-    pub fn permitted_zxid(&self) -> Option<Zxid> {
+    pub(super) fn permitted_zxid(&self) -> Option<Zxid> {
         self.granted.map(|granted| granted.durable_zxid)
     }
 
     /// Whether the oracle has just confirmed that this server led during that round of pings.
-    pub fn confirms_round(&self, round: u64) -> bool {
+    pub(super) fn confirms_round(&self, round: u64) -> bool {
         self.granted.is_some_and(|granted| round <= granted.ping_round)
     }
 }

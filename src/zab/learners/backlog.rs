@@ -76,12 +76,12 @@ impl Backlog {
     }
 
     /// How many packets wait, and their bytes.
-    pub fn size(&self) -> (usize, usize) {
+    pub(super) fn size(&self) -> (usize, usize) {
         (self.packets.len(), self.memory_bytes - PACKET_OVERHEAD_BYTES * self.packets.len())
     }
 
     /// Adds a packet at the end. False if there is no space: then all packets behind NEWLEADER are dropped.
-    pub fn push(&mut self, bytes: Bytes) -> bool {
+    pub(super) fn push(&mut self, bytes: Bytes) -> bool {
         self.memory_bytes += bytes.len() + PACKET_OVERHEAD_BYTES;
         if bytes.starts_with(&PacketKind::NewLeader.code().to_be_bytes()) {
             self.through_new_leader = Some((self.packets.len() + 1, self.memory_bytes));

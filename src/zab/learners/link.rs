@@ -50,7 +50,7 @@ impl LinkStage {
     /// | `Live` | ACK, PING, REQUEST, REVALIDATE |
     ///
     /// From `Syncing` on, unknown kinds are ignored, as Apache does. Anything else closes the link.
-    pub fn check_packet_allowed(self, kind: PacketKind) -> Result<(), LearnerFault> {
+    pub(crate) fn check_packet_allowed(self, kind: PacketKind) -> Result<(), LearnerFault> {
         match (self, kind) {
             (LinkStage::Unidentified, PacketKind::FollowerInfo | PacketKind::ObserverInfo)
             | (LinkStage::Informed, PacketKind::AckEpoch)
@@ -215,19 +215,19 @@ impl LearnerLink {
     }
 
     /// Whether a part of its synchronization, or NEWLEADER, still has to leave.
-    pub fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         self.backlog.is_some()
     }
 
     /// Whether the learner has answered a ping of `round` or later. If it began to serve after that round, its first
     /// answer counts.
-    pub fn has_answered_round(&self, round: u64) -> bool {
+    pub(crate) fn has_answered_round(&self, round: u64) -> bool {
         self.stage == LinkStage::Live && self.rounds_answered >= round.max(self.round_at_up_to_date + 1)
     }
 
     /// Whether the commits from `first` on may be sent to this learner in one buffer: it needs all of them, and no sync
     /// answer belongs between them. An observer's packets are counted one by one, so they are never joined.
-    pub fn accepts_commit_batch(&self, first: Zxid) -> bool {
+    pub(crate) fn accepts_commit_batch(&self, first: Zxid) -> bool {
         !self.gets_broadcast() || (!self.observes && self.synced_through < first && self.syncs.is_empty())
     }
 

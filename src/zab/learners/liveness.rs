@@ -33,13 +33,13 @@ pub(crate) struct Reports {
 impl Reports {
     /// The learner's ability. A learner with lease support asks for a lease before it answers its first ping. So an
     /// answer without such a request shows that the learner has no lease support.
-    pub fn ability(&self) -> Ability {
+    pub(crate) fn ability(&self) -> Ability {
         let without_terms = if self.has_ponged_without_lease { Ability::PlainZab } else { Ability::Unknown };
         self.terms.map_or(without_terms, Ability::of_learner)
     }
 
     /// The learner's `ringkeeper.leaderPriority`, or 0 if it reaches fewer `voters` than this leader does.
-    pub fn priority(&self, voters: usize) -> u8 {
+    pub(crate) fn priority(&self, voters: usize) -> u8 {
         let reaches_enough_voters =
             |terms: &Terms| usize::from(terms.reached_voters) >= voters || !mark("a priority needs reach");
         self.terms.filter(|terms| terms.priority > 0).filter(reaches_enough_voters).map_or(0, |terms| terms.priority)
@@ -47,7 +47,7 @@ impl Reports {
 
     /// Whether the learner itself waits for the commit of a session's reconnection, so that the leader can answer at
     /// once.
-    pub fn awaits_moves(&self) -> bool {
+    pub(crate) fn awaits_moves(&self) -> bool {
         self.terms.is_some_and(|terms| terms.awaits_moves)
     }
 

@@ -20,23 +20,23 @@ pub(crate) struct PingTimer {
 }
 
 impl PingTimer {
-    pub fn round_trip_us(&self) -> Option<u64> {
+    pub(crate) fn round_trip_us(&self) -> Option<u64> {
         self.round_trip.recent_us()
     }
 
-    pub fn on_ping(&mut self, round: u64, now: Instant) {
+    pub(crate) fn on_ping(&mut self, round: u64, now: Instant) {
         self.timed_ping.get_or_insert((round, now));
     }
 
     /// Whether a relay of this length may be sent now. Relays pause when they delay the answer to a ping (rule L8).
-    pub fn may_send_relay(&mut self, bytes: usize, now: Instant) -> bool {
+    pub(crate) fn may_send_relay(&mut self, bytes: usize, now: Instant) -> bool {
         self.relayed_bytes += bytes;
         let usual_ms = self.round_trip_us().unwrap_or(0) / 1000;
         self.relayed_bytes < RELAYED_BYTES_MIN
             || self.timed_ping.is_none_or(|(_, sent_at)| now.millis_since(sent_at) < usual_ms + LATE_MS)
     }
 
-    pub fn on_pong(&mut self, round: u64, now: Instant) {
+    pub(crate) fn on_pong(&mut self, round: u64, now: Instant) {
         if let Some((_, sent_at)) = self.timed_ping.take_if(|(timed_round, _)| *timed_round <= round) {
             self.relayed_bytes = 0;
             self.round_trip.on_answer(now.micros_since(sent_at));

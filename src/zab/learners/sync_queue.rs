@@ -35,13 +35,13 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 impl SyncQueue {
     /// Queues an answer behind all commits up to `through`.
-    pub fn queue_answer(&mut self, through: Zxid, round: Option<u64>, packet: Bytes) {
+    pub(crate) fn queue_answer(&mut self, through: Zxid, round: Option<u64>, packet: Bytes) {
         self.memory_bytes += ENTRY_OVERHEAD_BYTES + packet.len();
         self.awaiting_commit.push_back((through, Queued::Answer(round, packet)));
     }
 
     /// Passes a commit through the queue. Returns it if it can be sent at once; otherwise it waits here.
-    pub fn pass_or_hold_commit(&mut self, zxid: Zxid, commit: Bytes) -> Option<Bytes> {
+    pub(crate) fn pass_or_hold_commit(&mut self, zxid: Zxid, commit: Bytes) -> Option<Bytes> {
         self.release_answers(|through| through < zxid);
         if self.waiting.is_empty() {
             return Some(commit);
@@ -53,7 +53,7 @@ impl SyncQueue {
 
     /// The next packet that may leave, now that everything up to `committed` has passed. `has_quorum_answered` tells
     /// whether a quorum has answered a round of pings.
-    pub fn next(&mut self, committed: Zxid, has_quorum_answered: impl Fn(u64) -> bool) -> Option<Bytes> {
+    pub(crate) fn next(&mut self, committed: Zxid, has_quorum_answered: impl Fn(u64) -> bool) -> Option<Bytes> {
         debug_assert_eq!(self.memory_bytes == 0, self.is_empty());
         self.release_answers(|through| through <= committed);
         if matches!(self.waiting.front()?, Queued::Answer(Some(round), _) if !has_quorum_answered(*round)) {
@@ -70,24 +70,24 @@ impl SyncQueue {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.awaiting_commit.is_empty() && self.waiting.is_empty()
     }
 
     /// Whether the commit of `zxid`, or an earlier one, waits here.
-    pub fn is_holding(&self, zxid: Zxid) -> bool {
+    pub(crate) fn is_holding(&self, zxid: Zxid) -> bool {
         let first =
             self.waiting.iter().find_map(|it| if let Queued::Commit(held, _) = it { Some(*held) } else { None });
         first.is_some_and(|first| first <= zxid)
     }
 
     /// How many syncs are not answered yet.
-    pub fn sync_count(&self) -> usize {
+    pub(crate) fn sync_count(&self) -> usize {
         self.rounds().count()
     }
 
     /// The last round of pings that a sync here needs.
-    pub fn last_round(&self) -> Option<u64> {
+    pub(crate) fn last_round(&self) -> Option<u64> {
         self.rounds().next_back()
     }
 
@@ -99,7 +99,7 @@ impl SyncQueue {
     }
 
     /// Bytes of memory that wait.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 }

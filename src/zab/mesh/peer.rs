@@ -55,14 +55,14 @@ pub(super) struct Peer {
 
 impl Peer {
     /// Resets the backoff: the peer has connected, or a new election begins.
-    pub fn reset_backoff(&mut self) {
+    pub(super) fn reset_backoff(&mut self) {
         self.record.refuses_connections = false;
         self.redial_at = None;
         self.backoff_ms = 0;
     }
 
     /// A dial has succeeded. The backoff is reset only when the peer sends something.
-    pub fn on_dialled(&mut self, took_ms: u64) {
+    pub(super) fn on_dialled(&mut self, took_ms: u64) {
         self.dialling = None;
         self.redial_at = None;
         self.record.refuses_connections = false;
@@ -70,12 +70,12 @@ impl Peer {
     }
 
     /// A connection has opened. Clears the last error, and restarts the measurement of the peer's silence.
-    pub fn on_connected(&mut self) {
+    pub(super) fn on_connected(&mut self) {
         self.record.dial_failure = None;
         self.silence.restart(None);
     }
 
-    pub fn on_received(&mut self, now: Instant) {
+    pub(super) fn on_received(&mut self, now: Instant) {
         self.record.last_received_at = Some(now);
         self.silence.restart(Some(now));
         // The first bytes on a link prove that the peer is running. A peer of another ensemble keeps its backoff.
@@ -86,31 +86,31 @@ impl Peer {
     }
 
     /// Forgets the peer's past activity, because an election begins or this server starts to suspect its leader.
-    pub fn forget_silence(&mut self) {
+    pub(super) fn forget_silence(&mut self) {
         self.record.last_received_at = None;
         self.record.dial_failure = None;
         self.silence = Silence::default();
     }
 
     /// The time within which the dials of both sides count as simultaneous.
-    pub fn crossing_ms(&self) -> u64 {
+    pub(super) fn crossing_ms(&self) -> u64 {
         timers::crossing_ms(self.record.distance_ms())
     }
 
     /// Drops the last message, which is out of date.
-    pub fn discard_message(&mut self) {
+    pub(super) fn discard_message(&mut self) {
         self.last_message = None;
         self.has_unsent = false;
     }
 
     /// Postpones the next dial after a failure.
-    pub fn back_off(&mut self, now: Instant) {
+    pub(super) fn back_off(&mut self, now: Instant) {
         self.backoff_ms = timers::redial_pause_ms(self.backoff_ms);
         self.redial_at = Some(now.plus_ms(self.backoff_ms));
     }
 
     /// Takes a new link; returns the one it replaces.
-    pub fn install_link(&mut self, link: LinkId, now: Instant) -> Option<LinkId> {
+    pub(super) fn install_link(&mut self, link: LinkId, now: Instant) -> Option<LinkId> {
         self.on_connected();
         self.linked_at = now;
         self.has_sent_on_link = false;
@@ -123,12 +123,12 @@ impl Peer {
 
     /// Whether the link has only just opened. A request to dial back that arrives now was probably sent before the peer
     /// saw the link, so it does not mean that the link is dead.
-    pub fn is_link_just_opened(&self, now: Instant) -> bool {
+    pub(super) fn is_link_just_opened(&self, now: Instant) -> bool {
         self.link.is_some() && now < self.linked_at.plus_ms(self.crossing_ms())
     }
 
     /// Whether a new dial may start: there is no link, no dial in progress blocks it, and all waits are over.
-    pub fn may_be_dialled(&self, now: Instant) -> bool {
+    pub(super) fn may_be_dialled(&self, now: Instant) -> bool {
         let dialling = match self.dialling {
             // A dial in progress normally blocks another. But if it has hung for `QUIET_MS` and the peer asks to be
             // dialled back, the peer is evidently running, and a second dial may start.
@@ -142,7 +142,7 @@ impl Peer {
     }
 
     /// When a dial that has to wait is due.
-    pub fn next_dial_at(&self) -> Option<Instant> {
+    pub(super) fn next_dial_at(&self) -> Option<Instant> {
         match self.dialling {
             _ if self.link.is_some() => None,
             Some((_, since)) => self.dial_back.as_ref().map(|_| since.plus_ms(timers::QUIET_MS)),
@@ -151,7 +151,7 @@ impl Peer {
     }
 
     /// No connection, and none on its way.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.link.is_none() && self.dialling.is_none() && self.dial_back_until.is_none()
     }
 }

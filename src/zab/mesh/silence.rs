@@ -27,7 +27,7 @@ pub(super) struct Silence {
 }
 
 impl Silence {
-    pub fn restart(&mut self, since: Option<Instant>) {
+    pub(super) fn restart(&mut self, since: Option<Instant>) {
         self.since = since;
         self.asked_at = None;
     }

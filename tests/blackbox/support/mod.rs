@@ -17,24 +17,24 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use zookeeper_client as zk;
 
-pub static OPEN: &zk::CreateOptions<'static> = &zk::CreateMode::Persistent.with_acls(zk::Acls::anyone_all());
+pub(super) static OPEN: &zk::CreateOptions<'static> = &zk::CreateMode::Persistent.with_acls(zk::Acls::anyone_all());
 
 /// The bound of every wait, and the timeout of sessions. It only tells a hang from a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// `quiet` where speed is judged (`RINGKEEPER_FIGURES=1`), else `busy`.
-pub fn figure<T>(quiet: T, busy: T) -> T {
+pub(super) fn figure<T>(quiet: T, busy: T) -> T {
     if std::env::var("RINGKEEPER_FIGURES").is_ok_and(|value| value == "1") { quiet } else { busy }
 }
 
 /// Says that the running test cannot check what it is for. libtest has no such verdict and captures `eprintln!`, so this writes to the
 /// stream itself; these lines fail continuous integration.
-pub fn skip(reason: &str) {
+pub(super) fn skip(reason: &str) {
     let line = format!("\nSKIPPED: {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     io::stderr().write_all(line.as_bytes()).expect("stderr takes a line");
 }
 
-pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub(super) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = look() {
@@ -45,15 +45,15 @@ pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(super) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     wait_for(what, || is_so().then_some(()));
 }
 
 /// Called in a new process before it becomes a server.
-pub type Limit = fn() -> io::Result<()>;
+pub(super) type Limit = fn() -> io::Result<()>;
 
 /// A running server; killed and cleaned away when dropped.
-pub struct Server {
+pub(super) struct Server {
     pub child: Child,
     pub port: u16,
     pub admin_port: u16,
@@ -64,14 +64,14 @@ pub struct Server {
 
 impl Server {
     /// A server whose data directory is in its own directory; `extra` are lines of zoo.cfg.
-    pub fn start(name: &str, extra: &str) -> Server {
+    pub(super) fn start(name: &str, extra: &str) -> Server {
         let directory = scratch(name);
         let data = directory.join("data");
         Server::launch_in(directory, data, extra, Command::spawn).listening()
     }
 
     /// Three members that are electing a leader.
-    pub fn ensemble(name: &str) -> [Server; 3] {
+    pub(super) fn ensemble(name: &str) -> [Server; 3] {
         let members = [1, 2, 3].map(|id| format!("server.{id}=127.0.0.1:{}:{}\n", free_port(), free_port())).concat();
         let admin_ports = [(); 3].map(|()| free_port());
         let consoles = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", admin_ports[id - 1])).join(",");
@@ -86,12 +86,12 @@ impl Server {
     }
 
     /// A server in a process that `limit` has put under some limit before it began.
-    pub fn start_within(name: &str, extra: &str, limit: Limit) -> Server {
+    pub(super) fn start_within(name: &str, extra: &str, limit: Limit) -> Server {
         Server::launch_within(name, extra, limit).listening()
     }
 
     /// The same without waiting for it: it may be about to fail.
-    pub fn launch_within(name: &str, extra: &str, limit: Limit) -> Server {
+    pub(super) fn launch_within(name: &str, extra: &str, limit: Limit) -> Server {
         let directory = scratch(name);
         let data = directory.join("data");
         Server::launch_in(directory, data, extra, |command| {
@@ -101,17 +101,17 @@ impl Server {
     }
 
     /// A server whose data directory is elsewhere.
-    pub fn start_on(data: &Path, name: &str, extra: &str) -> Server {
+    pub(super) fn start_on(data: &Path, name: &str, extra: &str) -> Server {
         Server::launch_on(data, name, extra).listening()
     }
 
     /// The same without waiting for it: it may be about to fail.
-    pub fn launch_on(data: &Path, name: &str, extra: &str) -> Server {
+    pub(super) fn launch_on(data: &Path, name: &str, extra: &str) -> Server {
         Server::launch_in(scratch(name), data.to_path_buf(), extra, Command::spawn)
     }
 
     /// `spawn` may change the command, or run it in another way.
-    pub fn launch_in(
+    pub(super) fn launch_in(
         directory: PathBuf,
         data: PathBuf,
         extra: &str,
@@ -141,25 +141,25 @@ impl Server {
         Server { child, port, admin_port: admin, directory, data }
     }
 
-    pub fn listening(mut self) -> Server {
+    pub(super) fn listening(mut self) -> Server {
         self.wait_until_listening();
         self
     }
 
     /// Starts it again, after it ended.
-    pub fn launch(&mut self) {
+    pub(super) fn launch(&mut self) {
         self.child = launch(&self.directory, Command::spawn);
     }
 
     /// Starts it again, behind a command that runs its arguments.
-    pub fn launch_behind(&mut self, mut outer: Command) {
+    pub(super) fn launch_behind(&mut self, mut outer: Command) {
         self.child = launch(&self.directory, |inner| {
             outer.arg(inner.get_program()).args(inner.get_args()).stderr(open_log(&self.directory)).spawn()
         });
     }
 
     /// Returns when the server has taken a connection. By then all its ports are open.
-    pub fn wait_until_listening(&mut self) {
+    pub(super) fn wait_until_listening(&mut self) {
         let deadline = Instant::now() + TIMEOUT;
         while knock(self.port).is_err() {
             assert!(Instant::now() < deadline, "no server after {TIMEOUT:?}: {}", self.log());
@@ -169,7 +169,7 @@ impl Server {
     }
 
     /// How it ended; panics if it does not within `patience`.
-    pub fn wait_for_end(&mut self, patience: Duration) -> ExitStatus {
+    pub(super) fn wait_for_end(&mut self, patience: Duration) -> ExitStatus {
         let deadline = Instant::now() + patience;
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
@@ -180,25 +180,25 @@ impl Server {
         }
     }
 
-    pub fn log(&self) -> String {
+    pub(super) fn log(&self) -> String {
         std::fs::read_to_string(self.directory.join("log")).unwrap_or_default()
     }
 
-    pub async fn client(&self) -> zk::Client {
+    pub(super) async fn client(&self) -> zk::Client {
         self.connector().connect(&self.address()).await.expect("a client connects")
     }
 
-    pub fn connector(&self) -> zk::Connector {
+    pub(super) fn connector(&self) -> zk::Connector {
         zk::Client::connector().with_session_timeout(TIMEOUT)
     }
 
-    pub fn address(&self) -> String {
+    pub(super) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
     /// Sends a signal. For SIGSTOP, also waits until every thread has stopped. On a busy machine, the threads can
     /// otherwise still handle the test's next request.
-    pub fn signal(&self, signal: Signal) {
+    pub(super) fn signal(&self, signal: Signal) {
         let pid = Pid::from_child(&self.child);
         kill_process(pid, signal).expect("the server is there");
         if signal == Signal::STOP {
@@ -208,14 +208,14 @@ impl Server {
     }
 
     /// Asks a four-letter word, and does not read the answer.
-    pub fn call(&self, word: &str) -> TcpStream {
+    pub(super) fn call(&self, word: &str) -> TcpStream {
         let mut link = TcpStream::connect(self.address()).unwrap();
         link.set_read_timeout(Some(TIMEOUT)).unwrap();
         link.write_all(word.as_bytes()).unwrap();
         link
     }
 
-    pub fn word(&self, word: &str) -> String {
+    pub(super) fn word(&self, word: &str) -> String {
         io::read_to_string(self.call(word)).unwrap()
     }
 }
@@ -237,7 +237,7 @@ fn knock(port: u16) -> io::Result<()> {
 }
 
 /// A port that no other test gets: it is below those of the Python tests, and below those of outgoing connections.
-pub fn free_port() -> u16 {
+pub(super) fn free_port() -> u16 {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     let next = || 9000 + ((std::process::id() * 101 + TRIED.fetch_add(1, Ordering::Relaxed)) % 3000) as u16;
     std::iter::repeat_with(next)
@@ -253,7 +253,7 @@ fn claim(port: u16) -> bool {
 }
 
 /// A new directory. It outlives a test that fails, to be looked at.
-pub fn scratch(name: &str) -> PathBuf {
+pub(super) fn scratch(name: &str) -> PathBuf {
     let mut folder = tempfile::Builder::new();
     // Some servers run as another user.
     folder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o755));
@@ -261,7 +261,7 @@ pub fn scratch(name: &str) -> PathBuf {
 }
 
 /// The program, without the profile and login of an operator who runs the tests.
-pub fn binary() -> Command {
+pub(super) fn binary() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     for variable in include_str!("../../lib/operator_variables.txt").lines() {
         command.env_remove(variable);

@@ -10,14 +10,14 @@ use ringkeeper_wire::codec::Writer;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::framed;
 
-pub fn frame(body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+pub(crate) fn frame(body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut bytes = Vec::new();
     framed(&mut bytes, body);
     bytes
 }
 
 /// Asks for a new session.
-pub fn handshake() -> Vec<u8> {
+pub(crate) fn handshake() -> Vec<u8> {
     frame(|w| {
         w.i32(0); // protocol
         w.i64(0); // last zxid seen
@@ -29,7 +29,7 @@ pub fn handshake() -> Vec<u8> {
 }
 
 /// A read of a path, without a watch.
-pub fn read(xid: i32, op: OpCode, path: &str) -> Vec<u8> {
+pub(crate) fn read(xid: i32, op: OpCode, path: &str) -> Vec<u8> {
     frame(|w| {
         w.i32(xid);
         w.i32(op.code());
@@ -39,10 +39,10 @@ pub fn read(xid: i32, op: OpCode, path: &str) -> Vec<u8> {
 }
 
 /// A connection with a session of its own that sends and receives just what it is told to, when it is told to.
-pub struct Raw(pub TcpStream);
+pub(crate) struct Raw(pub TcpStream);
 
 impl Raw {
-    pub fn connect(address: impl ToSocketAddrs) -> Raw {
+    pub(crate) fn connect(address: impl ToSocketAddrs) -> Raw {
         let mut raw = Raw(TcpStream::connect(address).unwrap());
         raw.0.set_nodelay(true).unwrap();
         raw.send(&handshake());
@@ -50,12 +50,12 @@ impl Raw {
         raw
     }
 
-    pub fn send(&mut self, frames: &[u8]) {
+    pub(crate) fn send(&mut self, frames: &[u8]) {
         self.0.write_all(frames).unwrap();
     }
 
     /// The next reply, without its length.
-    pub fn reply(&mut self) -> Vec<u8> {
+    pub(crate) fn reply(&mut self) -> Vec<u8> {
         let mut length = [0; 4];
         self.0.read_exact(&mut length).unwrap();
         let mut body = vec![0; u32::from_be_bytes(length) as usize];

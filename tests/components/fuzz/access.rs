@@ -7,7 +7,7 @@ use ringkeeper_config::access::{parse, with_user};
 use super::Target;
 use super::generator::Generator;
 
-pub const ACCESS_FILES: Target = Target { name: "access", make, run };
+pub(crate) const ACCESS_FILES: Target = Target { name: "access", make, run };
 
 const HASH: &str = "q9Jp0F2nV0v5c1yZ3m8oQe7sT4k=";
 const IDS: [&str; 9] = [

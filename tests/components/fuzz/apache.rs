@@ -12,7 +12,7 @@ use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
 
-pub const IMPORTS: Target = Target { name: "imports", make, run };
+pub(crate) const IMPORTS: Target = Target { name: "imports", make, run };
 
 /// Input: two bytes of options, then pairs of a file's name and its bytes.
 fn make(rng: &mut Generator) -> Vec<u8> {

@@ -19,8 +19,8 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::framed;
 use ringkeeper_wire::codec::{Reader, Writer, frame};
 
-pub const WORDS: Target = Target { name: "words", make: make_words, run };
-pub const CONNECTIONS: Target = Target { name: "connections", make: make_streams, run };
+pub(crate) const WORDS: Target = Target { name: "words", make: make_words, run };
+pub(crate) const CONNECTIONS: Target = Target { name: "connections", make: make_streams, run };
 
 const SHARD: ShardId = ShardId(0);
 const NOISY: usize = 3;

@@ -15,8 +15,8 @@ use ringkeeper_wire::base::{SessionId, WallMs, Zxid, limits};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-pub const JOURNALS: Target = Target { name: "journals", make: make_edits, run: run_journal };
-pub const SNAPSHOTS: Target = Target { name: "snapshots", make: make_edits, run: run_snapshot };
+pub(crate) const JOURNALS: Target = Target { name: "journals", make: make_edits, run: run_journal };
+pub(crate) const SNAPSHOTS: Target = Target { name: "snapshots", make: make_edits, run: run_snapshot };
 
 const BLOCK: usize = limits::BLOCK_BYTES;
 const EDIT_BYTES: usize = 16;

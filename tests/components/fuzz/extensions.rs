@@ -38,7 +38,7 @@ fn record(code: i32, rng: &mut Generator, w: &mut Writer<'_>) {
 }
 
 /// A framed request: one alone, or several in a multi or a multiRead.
-pub fn request(rng: &mut Generator) -> Vec<u8> {
+pub(crate) fn request(rng: &mut Generator) -> Vec<u8> {
     let (multi, codes) = if rng.one_in(2) { (OpCode::Multi, &WRITES[..]) } else { (OpCode::MultiRead, &READS[..]) };
     let mut bytes = Vec::new();
     framed(&mut bytes, |w| {
@@ -60,13 +60,13 @@ pub fn request(rng: &mut Generator) -> Vec<u8> {
 }
 
 /// Turns a framed handshake into ClickHouse's for 64-bit xids.
-pub fn widen_handshake(frame: &mut Vec<u8>, rng: &mut Generator) {
+pub(crate) fn widen_handshake(frame: &mut Vec<u8>, rng: &mut Generator) {
     frame[7] = if rng.one_in(20) { 12 } else { 11 };
     frame.insert(8, rng.one_in(20).into());
 }
 
 /// Gives a framed request an xid of 64 bits.
-pub fn widen(frame: &mut Vec<u8>, rng: &mut Generator) {
+pub(crate) fn widen(frame: &mut Vec<u8>, rng: &mut Generator) {
     let high = if rng.one_in(2) { 0 } else { rng.number() as i32 };
     let length = frame.len() as i32;
     frame.splice(..4, [length.to_be_bytes(), high.to_be_bytes()].concat());

@@ -146,12 +146,12 @@ impl Generator {
 }
 
 /// Several byte strings as one: an input must be a single one, to be kept and replayed.
-pub fn join(parts: &[Vec<u8>]) -> Vec<u8> {
+pub(crate) fn join(parts: &[Vec<u8>]) -> Vec<u8> {
     parts.iter().flat_map(|part| [&(part.len() as u32).to_be_bytes()[..], part].concat()).collect()
 }
 
 /// What [`join`] joined; stops where it is not such a thing.
-pub fn split(mut bytes: &[u8]) -> Vec<&[u8]> {
+pub(crate) fn split(mut bytes: &[u8]) -> Vec<&[u8]> {
     let mut parts = Vec::new();
     while let Some((word, rest)) = bytes.split_first_chunk() {
         let Some((part, rest)) = rest.split_at_checked(u32::from_be_bytes(*word) as usize) else { break };

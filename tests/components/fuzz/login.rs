@@ -5,8 +5,8 @@ use ringkeeper_auth::sasl::{Progress, Response, Service, Users, answer, jaas};
 use super::Target;
 use super::generator::Generator;
 
-pub const LOGINS: Target = Target { name: "logins", make: make_login, run: read_login };
-pub const TOKENS: Target = Target { name: "tokens", make: make_token, run: take_token };
+pub(crate) const LOGINS: Target = Target { name: "logins", make: make_login, run: read_login };
+pub(crate) const TOKENS: Target = Target { name: "tokens", make: make_token, run: take_token };
 
 const FILE: &str = "// who may log in\nServer {\n  org.apache.zookeeper.server.auth.DigestLoginModule required\n  user_super=\"s\\\"\\101\" \
                     user_a=\"b\";\n};\n/* members */ QuorumServer { org.apache.zookeeper.server.auth.DigestLoginModule required user_b=c; };\n";

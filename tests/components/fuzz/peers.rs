@@ -15,9 +15,9 @@ use ringkeeper_wire::codec::vote::{self, Notification, PeerState, Preamble, Prea
 use ringkeeper_wire::codec::{Writer, frame};
 use std::sync::OnceLock;
 
-pub const PACKETS: Target = Target { name: "packets", make: make_packets, run: run_packets };
-pub const VOTES: Target = Target { name: "votes", make: make_votes, run: run_votes };
-pub const STREAMS: Target = Target { name: "streams", make: make_stream, run: run_stream };
+pub(crate) const PACKETS: Target = Target { name: "packets", make: make_packets, run: run_packets };
+pub(crate) const VOTES: Target = Target { name: "votes", make: make_votes, run: run_votes };
+pub(crate) const STREAMS: Target = Target { name: "streams", make: make_stream, run: run_stream };
 
 /// Small, so that lengths beyond it come up.
 const FIELD_BYTES_MAX: usize = 300;

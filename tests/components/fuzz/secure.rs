@@ -13,8 +13,8 @@ use sha1::{Digest, Sha1};
 use super::Target;
 use super::generator::Generator;
 
-pub const STORES: Target = Target { name: "stores", make: make_store, run: read_store };
-pub const RECORDS: Target = Target { name: "records", make: make_records, run: take_records };
+pub(crate) const STORES: Target = Target { name: "stores", make: make_store, run: read_store };
+pub(crate) const RECORDS: Target = Target { name: "records", make: make_records, run: take_records };
 
 const FILES: [(Kind, &[u8]); 7] = [
     (Kind::Jks, include_bytes!("../../certificates/server.jks")),

@@ -7,7 +7,7 @@ use ringkeeper_config::{Outside, Request, assemble, placement};
 use std::net::IpAddr;
 use std::path::Path;
 
-pub const CONFIGS: Target = Target { name: "configs", make, run };
+pub(crate) const CONFIGS: Target = Target { name: "configs", make, run };
 
 const VALUES: [&str; 40] = [
     "",

@@ -10,14 +10,14 @@ use ringkeeper_wire::base::{HashSecret, SessionId, WallMs, Xid, Zxid};
 use ringkeeper_wire::codec::txn::{self, CreateKind, Entry, Txn, TxnDigest, TxnHeader};
 use std::borrow::Cow;
 
-pub const TRANSACTIONS: Target = Target { name: "transactions", make, run };
+pub(crate) const TRANSACTIONS: Target = Target { name: "transactions", make, run };
 
 const RESERVED: [&str; 2] = ["/zookeeper/quota", "/zookeeper/config"];
 
-pub const RULES: TreeRules = TreeRules { extended_types: true, emulate_353: false, secret: HashSecret(7) };
+pub(crate) const RULES: TreeRules = TreeRules { extended_types: true, emulate_353: false, secret: HashSecret(7) };
 
 /// A transaction that a log could hold, though it may not fit the tree.
-pub fn transaction(rng: &mut Generator, may_nest: bool) -> Txn<'static> {
+pub(crate) fn transaction(rng: &mut Generator, may_nest: bool) -> Txn<'static> {
     let path = || -> Cow<'static, str> { Cow::Borrowed("") };
     let version = |rng: &mut Generator| if rng.one_in(4) { rng.number() as i32 } else { rng.below(3) as i32 };
     let mut txn = match rng.below(if may_nest { 14 } else { 9 }) {
@@ -65,7 +65,7 @@ fn data(rng: &mut Generator) -> Vec<u8> {
 }
 
 /// A log record's payload, with its zxid.
-pub fn payload(rng: &mut Generator, zxid: i64) -> Vec<u8> {
+pub(crate) fn payload(rng: &mut Generator, zxid: i64) -> Vec<u8> {
     let session = SessionId(if rng.one_in(8) { rng.number() } else { 7 + rng.below(2) as i64 });
     let header = TxnHeader {
         session,

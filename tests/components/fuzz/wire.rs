@@ -8,12 +8,12 @@ use ringkeeper_wire::codec::reply::framed;
 use ringkeeper_wire::codec::request::{ConnectRequest, Request, RequestHeader};
 use ringkeeper_wire::codec::{Reader, Writer, frame};
 
-pub const FRAMES: Target = Target { name: "frames", make: make_frames, run: run_frames };
-pub const REQUESTS: Target = Target { name: "requests", make: make_request, run: run_request };
-pub const HANDSHAKES: Target = Target { name: "handshakes", make: make_handshake, run: run_handshake };
+pub(crate) const FRAMES: Target = Target { name: "frames", make: make_frames, run: run_frames };
+pub(crate) const REQUESTS: Target = Target { name: "requests", make: make_request, run: run_request };
+pub(crate) const HANDSHAKES: Target = Target { name: "handshakes", make: make_handshake, run: run_handshake };
 
 /// What clients may ask for.
-pub const OPERATIONS: [OpCode; 28] = [
+pub(crate) const OPERATIONS: [OpCode; 28] = [
     OpCode::Create,
     OpCode::Create2,
     OpCode::CreateContainer,
@@ -44,7 +44,7 @@ pub const OPERATIONS: [OpCode; 28] = [
     OpCode::CloseSession,
 ];
 
-pub fn acl(rng: &mut Generator) -> Vec<Acl> {
+pub(crate) fn acl(rng: &mut Generator) -> Vec<Acl> {
     const WHO: [(&str, &str); 7] = [
         ("world", "anyone"),
         ("auth", ""),
@@ -63,7 +63,7 @@ pub fn acl(rng: &mut Generator) -> Vec<Acl> {
 }
 
 /// A well-formed record of `op`.
-pub fn record(op: OpCode, rng: &mut Generator) -> Vec<u8> {
+pub(crate) fn record(op: OpCode, rng: &mut Generator) -> Vec<u8> {
     let mut bytes = Vec::new();
     put_record(op, rng, &mut Writer(&mut bytes));
     bytes
@@ -167,7 +167,7 @@ fn put_record(op: OpCode, rng: &mut Generator, w: &mut Writer<'_>) {
 }
 
 /// A framed request of any operation, now and then of one there is not.
-pub fn request(rng: &mut Generator) -> Vec<u8> {
+pub(crate) fn request(rng: &mut Generator) -> Vec<u8> {
     let op = rng.pick(&OPERATIONS);
     let op = if op == OpCode::CloseSession && !rng.one_in(4) { OpCode::Create } else { op };
     let body = record(op, rng);
@@ -186,7 +186,7 @@ pub fn request(rng: &mut Generator) -> Vec<u8> {
     bytes
 }
 
-pub fn handshake(rng: &mut Generator) -> Vec<u8> {
+pub(crate) fn handshake(rng: &mut Generator) -> Vec<u8> {
     let is_plain = rng.one_in(2);
     let mut bytes = Vec::new();
     let w = &mut Writer(&mut bytes);

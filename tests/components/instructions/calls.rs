@@ -8,12 +8,12 @@ use super::meter;
 
 const CACHES: [&str; 4] = ["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64"];
 
-pub fn simulates_caches() -> bool {
+pub(crate) fn simulates_caches() -> bool {
     std::env::var_os("RINGKEEPER_MISSES").is_some()
 }
 
 /// What one operation takes.
-pub struct Count {
+pub(crate) struct Count {
     pub name: String,
     pub instructions: f64,
     /// Of data, in the last-level cache.
@@ -23,7 +23,7 @@ pub struct Count {
 /// The operations, in the order in which they were first counted.
 ///
 /// Errors: valgrind is missing, or did not do what is expected of it.
-pub fn count_with_callgrind() -> Result<Vec<Count>, String> {
+pub(crate) fn count_with_callgrind() -> Result<Vec<Count>, String> {
     let this = std::env::current_exe().map_err(|error| format!("this program does not find itself: {error}"))?;
     let profile = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("callgrind.out");
     let output = Command::new("valgrind")

@@ -9,14 +9,14 @@ use super::calls::Count;
 
 const RECORD: &str = "record it: RINGKEEPER_RECORD=1 tests/run instructions";
 
-pub struct Recorded {
+pub(crate) struct Recorded {
     lines: Vec<(String, f64)>,
     with: String,
 }
 
 impl Recorded {
     /// Errors: the file is missing or not one of ours.
-    pub fn read() -> Result<Recorded, String> {
+    pub(crate) fn read() -> Result<Recorded, String> {
         let path = path();
         let text =
             fs::read_to_string(&path).map_err(|error| format!("cannot read {}: {error}; {RECORD}", path.display()))?;
@@ -34,13 +34,13 @@ impl Recorded {
     }
 
     /// Errors: there is no such line.
-    pub fn of(&self, name: &str) -> Result<f64, String> {
+    pub(crate) fn of(&self, name: &str) -> Result<f64, String> {
         let line = self.lines.iter().find(|(recorded, _)| recorded == name);
         line.map(|(_, count)| *count).ok_or_else(|| format!("nothing is recorded of {name:?}; {RECORD}"))
     }
 
     /// Errors: something is recorded that is not counted any more.
-    pub fn has_no_other(&self, counts: &[Count]) -> Result<(), String> {
+    pub(crate) fn has_no_other(&self, counts: &[Count]) -> Result<(), String> {
         match self.lines.iter().find(|(recorded, _)| counts.iter().all(|count| count.name != *recorded)) {
             Some((name, _)) => Err(format!("{name:?} is recorded and not counted any more; {RECORD}")),
             None => Ok(()),
@@ -48,18 +48,18 @@ impl Recorded {
     }
 
     /// Whether the same tools made what is counted now. Counts of different ones say little about each other.
-    pub fn is_of_these_tools(&self) -> bool {
+    pub(crate) fn is_of_these_tools(&self) -> bool {
         self.with == tools()
     }
 
     /// What it was counted with then, and now.
-    pub fn origin(&self) -> String {
+    pub(crate) fn origin(&self) -> String {
         format!("Recorded with {}; this is {}.", self.with, tools())
     }
 }
 
 /// Errors: the file cannot be written.
-pub fn record(counts: &[Count]) -> Result<(), String> {
+pub(crate) fn record(counts: &[Count]) -> Result<(), String> {
     let mut text = String::from(
         "# Instructions per operation; tests/components/instructions/main.rs says how they are compared.\n",
     );

@@ -39,7 +39,7 @@ fn count_reads(rig: &mut Rig, name: &str, op: OpCode) {
     });
 }
 
-pub fn count() {
+pub(crate) fn count() {
     let (rig, end) = (&mut Rig::new(), PARENTS * CHILDREN);
     write_all(rig, &Vec::from_iter((0..PARENTS).map(|number| create(1, &parent(number), &[7; 45 * CHILDREN]))));
     write_all(rig, &Vec::from_iter((0..end).map(|number| create(1, &child(number), &DATA))));

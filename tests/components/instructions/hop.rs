@@ -7,7 +7,7 @@ use super::meter;
 /// As large as what a shard is told.
 type Message = [u64; 4];
 
-pub fn count() {
+pub(crate) fn count() {
     let (here, there) = (Wake::new().expect("an eventfd"), Wake::new().expect("an eventfd"));
     let (mut outbox, mut inbox) = mailbox::<Message>(1024, &here, &there);
     for messages in [1, 256] {

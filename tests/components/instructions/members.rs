@@ -103,7 +103,7 @@ impl Ensemble {
     }
 }
 
-pub fn count() {
+pub(crate) fn count() {
     let mut ensemble = Ensemble::elected();
     let leader = ensemble.members.iter().position(|rig| rig.replica.leads()).expect("a leader is elected");
     let home = (leader + 1) % 3;

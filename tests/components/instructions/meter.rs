@@ -6,17 +6,17 @@
 const COUNTED: &str = "RINGKEEPER_COUNTED";
 
 /// The function's symbol.
-pub const SYMBOL: &str = "ringkeeper_counted";
+pub(crate) const SYMBOL: &str = "ringkeeper_counted";
 
-pub fn is_counted() -> bool {
+pub(crate) fn is_counted() -> bool {
     std::env::var_os(COUNTED).is_some()
 }
 
 /// The environment of the run under callgrind.
-pub const ENVIRONMENT: (&str, &str) = (COUNTED, "1");
+pub(crate) const ENVIRONMENT: (&str, &str) = (COUNTED, "1");
 
 /// Does `work`, which is `operations` operations of the name, and has it counted. A name may come several times.
-pub fn count(name: &str, operations: usize, mut work: impl FnMut()) {
+pub(crate) fn count(name: &str, operations: usize, mut work: impl FnMut()) {
     // In the order of the calls, for the one who reads the counts.
     println!("{name}\t{operations}");
     ringkeeper_counted(&mut work);

@@ -50,7 +50,7 @@ fn planted() -> Tree {
     tree
 }
 
-pub fn count() {
+pub(crate) fn count() {
     let tree = planted();
     let paths: Vec<String> = (0..COUNT).map(|number| path(number * 7)).collect();
     parts_of_a_read(&tree, &paths);

@@ -42,7 +42,7 @@ fn count_reads(rig: &mut Rig, name: &str, requests: &[Vec<u8>]) {
     meter::count(&format!("{name}, {PIPELINED} a turn"), requests.len(), || pipelined(rig));
 }
 
-pub fn count() {
+pub(crate) fn count() {
     let mut rig = Rig::new();
     count_reads(&mut rig, "getData", &requests(OpCode::GetData));
     count_reads(&mut rig, "exists", &requests(OpCode::Exists));

@@ -11,15 +11,15 @@ use ringkeeper_wire::codec::reply;
 use super::wire;
 
 /// Each asks one thing in a full turn.
-pub const CLIENTS: usize = 256;
+pub(crate) const CLIENTS: usize = 256;
 /// Enough that a tree does not fit the first caches, as a real one does not.
-pub const ZNODES: usize = 8192;
-pub const DATA: [u8; 100] = [7; 100];
+pub(crate) const ZNODES: usize = 8192;
+pub(crate) const DATA: [u8; 100] = [7; 100];
 
 const WORKING: ShardId = ShardId(0);
 const SHARDS: u16 = 2;
 
-pub struct Rig {
+pub(crate) struct Rig {
     pub replica: Replica,
     /// It has the clients.
     pub shard: Shard,
@@ -32,11 +32,11 @@ pub struct Rig {
 }
 
 /// The name of a znode; no two neighbours in the order of numbers are neighbours in memory.
-pub fn path(number: usize) -> String {
+pub(crate) fn path(number: usize) -> String {
     format!("/services/orders/instance-{:010}", number * 2_654_435_761 % (1 << 32))
 }
 
-pub fn create(xid: i32, path: &str, data: &[u8]) -> Vec<u8> {
+pub(crate) fn create(xid: i32, path: &str, data: &[u8]) -> Vec<u8> {
     wire::frame(|w| {
         w.i32(xid);
         w.i32(OpCode::Create.code());
@@ -47,7 +47,7 @@ pub fn create(xid: i32, path: &str, data: &[u8]) -> Vec<u8> {
     })
 }
 
-pub fn set_data(xid: i32, path: &str, data: &[u8]) -> Vec<u8> {
+pub(crate) fn set_data(xid: i32, path: &str, data: &[u8]) -> Vec<u8> {
     wire::frame(|w| {
         w.i32(xid);
         w.i32(OpCode::SetData.code());
@@ -57,7 +57,7 @@ pub fn set_data(xid: i32, path: &str, data: &[u8]) -> Vec<u8> {
     })
 }
 
-pub fn delete(xid: i32, path: &str) -> Vec<u8> {
+pub(crate) fn delete(xid: i32, path: &str) -> Vec<u8> {
     wire::frame(|w| {
         w.i32(xid);
         w.i32(OpCode::Delete.code());
@@ -67,7 +67,7 @@ pub fn delete(xid: i32, path: &str) -> Vec<u8> {
 }
 
 /// These requests as one.
-pub fn multi(requests: &[Vec<u8>]) -> Vec<u8> {
+pub(crate) fn multi(requests: &[Vec<u8>]) -> Vec<u8> {
     wire::frame(|w| {
         w.i32(1);
         w.i32(OpCode::Multi.code());
@@ -90,7 +90,7 @@ fn settings() -> replica::Settings {
 }
 
 impl Rig {
-    pub fn empty(ensemble: Option<EnsembleSettings>) -> Rig {
+    pub(crate) fn empty(ensemble: Option<EnsembleSettings>) -> Rig {
         let now = Now { mono: Instant(1_000_000_000), wall: WallMs(1_700_000_000_000) };
         let booted = replica::boot(&NoMedia, replica::Settings { ensemble, ..settings() }, 1, now)
             .unwrap_or_else(|error| panic!("{error}"));
@@ -107,7 +107,7 @@ impl Rig {
     }
 
     /// A standalone server with [`CLIENTS`] clients and [`ZNODES`] znodes.
-    pub fn new() -> Rig {
+    pub(crate) fn new() -> Rig {
         let mut rig = Rig::empty(None);
         rig.carry_out();
         for _ in 0..CLIENTS {
@@ -128,24 +128,24 @@ impl Rig {
         rig
     }
 
-    pub fn accept(&mut self) -> ConnId {
+    pub(crate) fn accept(&mut self) -> ConnId {
         self.shard.on_accept("127.0.0.1:4000".parse().unwrap(), self.now, &mut self.shard_says)
     }
 
     /// A client with a session of its own.
-    pub fn connect(&mut self) -> ConnId {
+    pub(crate) fn connect(&mut self) -> ConnId {
         let conn = self.accept();
         self.ask(conn, &wire::handshake());
         self.carry_out();
         conn
     }
 
-    pub fn ask(&mut self, conn: ConnId, bytes: &[u8]) {
+    pub(crate) fn ask(&mut self, conn: ConnId, bytes: &[u8]) {
         self.shard.on_bytes(conn, bytes, self.now, &mut self.shard_says);
     }
 
     /// What the driver does with everything that was said, until nobody says more.
-    pub fn carry_out(&mut self) {
+    pub(crate) fn carry_out(&mut self) {
         self.order();
         self.replica.on_turn_end(self.now, &mut self.replica_says);
         while let Some(batch) = self.written() {
@@ -159,21 +159,21 @@ impl Rig {
     }
 
     /// The turn's writes become a batch, and the disk has it.
-    pub fn land(&mut self) {
+    pub(crate) fn land(&mut self) {
         self.replica.on_turn_end(self.now, &mut self.replica_says);
         let batch = self.written().expect("a batch");
         self.replica.on_disk(DiskNews::Landed(batch), self.now, &mut self.replica_says);
     }
 
     /// The replica takes in its mail.
-    pub fn order(&mut self) {
+    pub(crate) fn order(&mut self) {
         for mail in self.shard_says.mail.drain(..) {
             self.replica.on_mail(mail, self.now, &mut self.replica_says);
         }
     }
 
     /// Does what is asked of the disk, the snapshot of a new server included; of a batch it only says which.
-    pub fn written(&mut self) -> Option<BatchId> {
+    pub(crate) fn written(&mut self) -> Option<BatchId> {
         let mut written = None;
         while !self.replica_says.disk.is_empty() {
             let says = &mut self.replica_says;
@@ -189,14 +189,14 @@ impl Rig {
     }
 
     /// The mail of the replica to the shard with the clients, and to the other one.
-    pub fn mail(&mut self) -> (Vec<ToShard>, Vec<ToShard>) {
+    pub(crate) fn mail(&mut self) -> (Vec<ToShard>, Vec<ToShard>) {
         let (here, there): (Vec<_>, Vec<_>) = self.replica_says.mail.drain(..).partition(|(to, _)| *to == WORKING);
         let only_mail = |list: Vec<(ShardId, ToShard)>| list.into_iter().map(|(_, mail)| mail).collect();
         (only_mail(here), only_mail(there))
     }
 
     /// What the driver does around a system call that takes all a connection has to say. Returns the bytes.
-    pub fn send(&mut self) -> usize {
+    pub(crate) fn send(&mut self) -> usize {
         self.shard.on_turn_end(self.now, &mut self.shard_says);
         let mut bytes = 0;
         for conn in self.shard_says.dirty.drain(..).collect::<Vec<_>>() {

@@ -9,7 +9,7 @@ use super::wire;
 
 const WATCHERS: usize = 1000;
 
-pub fn count() {
+pub(crate) fn count() {
     let mut rig = Rig::new();
     let watchers: Vec<_> = (0..WATCHERS).map(|_| rig.connect()).collect();
     count_events(&mut rig, &watchers);

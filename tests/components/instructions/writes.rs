@@ -56,7 +56,7 @@ fn count_writes(rig: &mut Rig, name: &str, first: usize, make: impl Fn(usize) ->
     }
 }
 
-pub fn count() {
+pub(crate) fn count() {
     let mut rig = Rig::new();
     count_writes(&mut rig, "setData", 0, |number| set_data(3, &path(number * 5 % ZNODES), &DATA));
     count_writes(&mut rig, "create", ZNODES, |number| create(3, &path(number), &DATA));

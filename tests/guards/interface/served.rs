@@ -21,7 +21,7 @@ fn ask(port: u16, request: &[u8]) -> String {
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-pub fn admin_port(server: &Server) -> u16 {
+pub(super) fn admin_port(server: &Server) -> u16 {
     let settings = fs::read_to_string(server.directory.join("zoo.cfg")).unwrap();
     settings.lines().find_map(|line| line.strip_prefix("admin.serverPort=")?.parse().ok()).unwrap()
 }
@@ -35,7 +35,7 @@ fn status(answer: &str) -> &str {
     answer.split(' ').nth(1).unwrap_or("no answer")
 }
 
-pub fn ready(server: Server) -> Server {
+pub(super) fn ready(server: Server) -> Server {
     assert_kept_soon(|| Vec::from_iter(Some(http(&server, "GET", "/readyz")).filter(|answer| status(answer) != "200")));
     server
 }

@@ -5,6 +5,7 @@
 #[expect(dead_code, reason = "its `main` only has to compile")]
 mod counter;
 #[expect(dead_code, reason = "its `main` only has to compile")]
+#[allow(unreachable_pub, reason = "the example is kept as it was released")]
 mod lock;
 
 use ringkeeper::client::{Client, Details, NewNode, Options};

@@ -26,7 +26,7 @@ fn create_body(path: &str, flags: i32) -> Vec<u8> {
     body
 }
 
-pub struct Client {
+pub(crate) struct Client {
     member: usize,
     /// What is committed, as this member's clients see it.
     tree: Option<Tree>,
@@ -43,7 +43,7 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(member: usize) -> Client {
+    pub(crate) fn new(member: usize) -> Client {
         Client {
             member,
             tree: None,
@@ -58,23 +58,23 @@ impl Client {
     }
 
     /// Its member has started.
-    pub fn begin(&mut self, replica: &Replica) {
+    pub(crate) fn begin(&mut self, replica: &Replica) {
         (self.tree, self.applied) = (Some(replica.tree().replicate()), replica.last_committed());
         self.on_service(Service::Nobody);
     }
 
-    pub fn on_service(&mut self, service: Service) {
+    pub(crate) fn on_service(&mut self, service: Service) {
         self.service = service;
         if service == Service::Nobody {
             self.hang_up();
         }
     }
 
-    pub fn is_served(&self) -> bool {
+    pub(crate) fn is_served(&self) -> bool {
         self.service == Service::Everybody
     }
 
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.conn.is_some()
     }
 
@@ -83,12 +83,12 @@ impl Client {
         self.asked.clear();
     }
 
-    pub fn reset(&mut self, past: Past) {
+    pub(crate) fn reset(&mut self, past: Past) {
         (self.tree, self.applied) = (Some(past.tree), past.zxid);
     }
 
     /// Committed transactions. Returns what the client is told of them.
-    pub fn on_batch(&mut self, entries: &[Entry]) -> Vec<(&'static str, String)> {
+    pub(crate) fn on_batch(&mut self, entries: &[Entry]) -> Vec<(&'static str, String)> {
         let mut told = Vec::new();
         for entry in entries {
             let tree = self.tree.as_mut().expect("its member has started");
@@ -122,7 +122,7 @@ impl Client {
     }
 
     /// Who was heard since the last time: a client that is connected always is.
-    pub fn heard(&self, now: Instant) -> ToReplica {
+    pub(crate) fn heard(&self, now: Instant) -> ToReplica {
         let sessions = self.conn.filter(|_| self.session != SessionId::NONE).map(|_| (self.session, now));
         ToReplica::Heard { shard: SHARD, sessions: sessions.into_iter().collect(), through: now }
     }
@@ -132,7 +132,7 @@ impl Client {
     }
 
     /// It connects, with the session it has.
-    pub fn connect(&mut self) -> ToReplica {
+    pub(crate) fn connect(&mut self) -> ToReplica {
         self.conns += 1;
         self.conn = Some(ConnId { slot: self.member as u32, generation: self.conns });
         let (session, last_zxid_seen) = (self.session, Zxid::ZERO);
@@ -140,34 +140,34 @@ impl Client {
     }
 
     /// It goes without a word.
-    pub fn leave(&mut self) -> ToReplica {
+    pub(crate) fn leave(&mut self) -> ToReplica {
         let gone = ToReplica::Gone { origin: self.origin(), session: self.session };
         self.hang_up();
         gone
     }
 
     /// Its session, for another member's client to go on with.
-    pub fn give_session(&mut self) -> SessionId {
+    pub(crate) fn give_session(&mut self) -> SessionId {
         std::mem::replace(&mut self.session, SessionId::NONE)
     }
 
-    pub fn take_session(&mut self, session: SessionId) {
+    pub(crate) fn take_session(&mut self, session: SessionId) {
         self.session = session;
     }
 
-    pub fn create(&mut self, path: &str, is_ephemeral: bool) -> ToReplica {
+    pub(crate) fn create(&mut self, path: &str, is_ephemeral: bool) -> ToReplica {
         let body = create_body(path, if is_ephemeral { EPHEMERAL } else { 0 });
         self.submit(OpCode::Create, body, format!("create {path}"))
     }
 
-    pub fn create_with_ttl(&mut self, path: &str) -> ToReplica {
+    pub(crate) fn create_with_ttl(&mut self, path: &str) -> ToReplica {
         let mut body = create_body(path, WITH_TTL);
         Writer(&mut body).i64(TTL_MS);
         self.submit(OpCode::CreateTtl, body, format!("create {path}"))
     }
 
     /// `sync`: what it reads afterwards is what the leader had committed by now.
-    pub fn sync(&mut self) -> ToReplica {
+    pub(crate) fn sync(&mut self) -> ToReplica {
         let mut body = Vec::new();
         Writer(&mut body).string("/");
         self.submit(OpCode::Sync, body, "sync".to_owned())
@@ -182,7 +182,7 @@ impl Client {
     }
 
     /// The znodes that clients of this member see.
-    pub fn view(&self) -> String {
+    pub(crate) fn view(&self) -> String {
         let tree = self.tree.as_ref().expect("its member has started");
         let root = tree.get("/").expect("there is always a root");
         let mut names: Vec<&str> = tree.children(&root).filter(|name| *name != "zookeeper").collect();

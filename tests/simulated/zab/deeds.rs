@@ -10,13 +10,13 @@ use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
 /// A member, and which of its lives.
-pub type Process = (usize, u32);
+pub(crate) type Process = (usize, u32);
 
 /// A transaction: its zxid, and a checksum of what it does.
-pub type Txn = (Zxid, u32);
+pub(crate) type Txn = (Zxid, u32);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Deed {
+pub(crate) enum Deed {
     /// It has acknowledged never to follow a leader of an earlier epoch.
     Promise {
         member: usize,
@@ -46,7 +46,7 @@ pub enum Deed {
     },
 }
 
-pub struct Deeds {
+pub(crate) struct Deeds {
     pub voters: usize,
     pub list: Vec<Deed>,
     /// What each member was told, by zxid.
@@ -60,26 +60,26 @@ pub struct Deeds {
 }
 
 impl Deeds {
-    pub fn new(voters: usize) -> Deeds {
+    pub(crate) fn new(voters: usize) -> Deeds {
         let (told, sent, leaders, delivered) = Default::default();
         Deeds { voters, list: Vec::new(), told, sent, leaders, delivered }
     }
 
-    pub fn push(&mut self, deed: Deed) {
+    pub(crate) fn push(&mut self, deed: Deed) {
         self.list.push(deed);
     }
 
-    pub fn on_disk(&mut self, member: usize, last: Zxid) {
+    pub(crate) fn on_disk(&mut self, member: usize, last: Zxid) {
         self.push(Deed::Disk { member, last });
     }
 
     /// A member goes on with a history that ends here. It may have heard more, and refused it.
-    pub fn on_start(&mut self, member: usize, last: Zxid) {
+    pub(crate) fn on_start(&mut self, member: usize, last: Zxid) {
         self.told.entry(member).or_default().retain(|zxid, _| *zxid <= last);
     }
 
     /// `by` writes this record to its journal. A leader may do so before it can tell anybody.
-    pub fn on_logged(&mut self, by: Process, leads: bool, record: &[u8]) {
+    pub(crate) fn on_logged(&mut self, by: Process, leads: bool, record: &[u8]) {
         let Some(zxid) = record_zxid(record) else { return };
         let txn = (zxid, crc32c::crc32c(record));
         self.told.entry(by.0).or_default().insert(zxid, txn.1);
@@ -89,7 +89,7 @@ impl Deeds {
     }
 
     /// `by` sends this. A follower that has observers to teach sends them the same packets as a leader.
-    pub fn on_packet(&mut self, by: Process, leads: bool, packet: &Packet) {
+    pub(crate) fn on_packet(&mut self, by: Process, leads: bool, packet: &Packet) {
         match packet.kind {
             PacketKind::NewLeader if leads => {
                 let epoch = packet.zxid.epoch();
@@ -120,7 +120,7 @@ impl Deeds {
     }
 
     /// `member` hears this of `from`.
-    pub fn on_heard(&mut self, member: usize, from: usize, packet: &Packet) {
+    pub(crate) fn on_heard(&mut self, member: usize, from: usize, packet: &Packet) {
         let zxid = packet.zxid;
         let teacher = match packet.kind {
             PacketKind::Snap => self.told.entry(from).or_default().clone(),
@@ -139,7 +139,7 @@ impl Deeds {
     }
 
     /// Clients of this process see everything up to here.
-    pub fn on_serving(&mut self, by: Process, through: Zxid) {
+    pub(crate) fn on_serving(&mut self, by: Process, through: Zxid) {
         let last = self.delivered.insert(by, through);
         let told = self.told.entry(by.0).or_default();
         let news = told.range(last.map_or(Zxid::ZERO, Zxid::next)..).take_while(|(zxid, _)| **zxid <= through);

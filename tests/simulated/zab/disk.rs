@@ -11,7 +11,7 @@ use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid, limits};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 
 #[derive(Default)]
-pub struct Disk {
+pub(crate) struct Disk {
     pub files: MemoryDisk,
     /// The last transaction of each segment.
     ends: BTreeMap<SegmentId, Zxid>,
@@ -21,14 +21,14 @@ pub struct Disk {
 
 impl Disk {
     /// Ends the history that this disk holds.
-    pub fn last(&self) -> Zxid {
+    pub(crate) fn last(&self) -> Zxid {
         let snapshot = self.files.snapshots.values().filter_map(|file| read_head(&file[..]).ok());
         let whole = snapshot.filter(|head| head.floor == self.floor).map(|head| head.zxid).max();
         self.ends.range(self.floor..).map(|(_, zxid)| *zxid).chain(whole).max().unwrap_or(Zxid::ZERO)
     }
 
     /// Carries one thing out. Returns what a reader of a story is told of it.
-    pub fn carry_out(&mut self, effect: DiskEffect) -> Option<(&'static str, String)> {
+    pub(crate) fn carry_out(&mut self, effect: DiskEffect) -> Option<(&'static str, String)> {
         self.files.carry_out(&effect);
         match effect {
             DiskEffect::WriteBatch(batch) => {
@@ -51,7 +51,7 @@ impl Disk {
         }
     }
 
-    pub fn write_epoch(&mut self, file: EpochFile, epoch: i64) {
+    pub(crate) fn write_epoch(&mut self, file: EpochFile, epoch: i64) {
         match file {
             EpochFile::Accepted => self.files.epochs.accepted = Some(epoch),
             EpochFile::Current => self.files.epochs.current = Some(epoch),
@@ -59,7 +59,7 @@ impl Disk {
     }
 
     /// One bit changes in the middle of what was logged first.
-    pub fn damage(&mut self) {
+    pub(crate) fn damage(&mut self) {
         let segment = *self.ends.range(self.floor..).next().expect("something is logged").0;
         let file = self.files.segments.get_mut(&segment).expect("a segment that was written is there");
         // Behind the empty batch that every start begins with.
@@ -67,7 +67,7 @@ impl Disk {
     }
 
     /// All becomes one snapshot, in which the root has a value that no transaction has given it.
-    pub fn drift(&mut self, settings: &Settings) {
+    pub(crate) fn drift(&mut self, settings: &Settings) {
         let mut state = reload(&self.files, settings, self.last()).expect("a whole disk");
         let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: state.zxid, time: WallMs(1) };
         let set = Txn::SetData { path: "/".into(), data: Some(b"drifted"[..].into()), version: 1 };

@@ -12,7 +12,7 @@ use crate::deeds::{Deed, Deeds, Process, Txn};
 type Verdict = Result<(), String>;
 
 /// All of them.
-pub fn judge(deeds: &Deeds) -> Verdict {
+pub(crate) fn judge(deeds: &Deeds) -> Verdict {
     integrity(&deeds.list)?;
     total_order(&deeds.list)?;
     agreement(&deeds.list)?;
@@ -47,7 +47,7 @@ fn broadcasts(deeds: &[Deed]) -> BTreeMap<Process, Vec<Txn>> {
 }
 
 /// If some process delivers a transaction, some process has broadcast it.
-pub fn integrity(deeds: &[Deed]) -> Verdict {
+pub(crate) fn integrity(deeds: &[Deed]) -> Verdict {
     let mut sent = BTreeSet::new();
     for deed in deeds {
         match deed {
@@ -62,7 +62,7 @@ pub fn integrity(deeds: &[Deed]) -> Verdict {
 }
 
 /// If some process delivers one transaction before another, whoever delivers the second delivers the first before it.
-pub fn total_order(deeds: &[Deed]) -> Verdict {
+pub(crate) fn total_order(deeds: &[Deed]) -> Verdict {
     let all = deliveries(deeds);
     for (one, first) in &all {
         for (other, second) in &all {
@@ -77,7 +77,7 @@ pub fn total_order(deeds: &[Deed]) -> Verdict {
 }
 
 /// Of two transactions that two processes deliver, one of the two processes delivers both.
-pub fn agreement(deeds: &[Deed]) -> Verdict {
+pub(crate) fn agreement(deeds: &[Deed]) -> Verdict {
     let all = deliveries(deeds).into_iter().map(|(by, list)| (by, BTreeSet::from_iter(list)));
     let all: BTreeMap<Process, BTreeSet<Txn>> = all.collect();
     for (one, first) in &all {
@@ -93,7 +93,7 @@ pub fn agreement(deeds: &[Deed]) -> Verdict {
 }
 
 /// Whoever delivers a transaction of a primary delivers all that this primary broadcast before it, in that order.
-pub fn local_primary_order(deeds: &[Deed]) -> Verdict {
+pub(crate) fn local_primary_order(deeds: &[Deed]) -> Verdict {
     let sent = broadcasts(deeds);
     for (by, delivered) in deliveries(deeds) {
         for (primary, sent) in &sent {
@@ -108,7 +108,7 @@ pub fn local_primary_order(deeds: &[Deed]) -> Verdict {
 }
 
 /// Whoever delivers transactions of two primaries delivers those of the earlier one first.
-pub fn global_primary_order(deeds: &[Deed]) -> Verdict {
+pub(crate) fn global_primary_order(deeds: &[Deed]) -> Verdict {
     for (by, delivered) in deliveries(deeds) {
         if let Some(pair) = delivered.windows(2).find(|pair| pair[0].0.epoch() > pair[1].0.epoch()) {
             return Err(format!("{by:?} delivers {:?} before {:?} of an earlier primary", pair[0], pair[1]));
@@ -118,7 +118,7 @@ pub fn global_primary_order(deeds: &[Deed]) -> Verdict {
 }
 
 /// Before a primary broadcasts anything it has delivered whatever anybody ever delivers of earlier primaries.
-pub fn primary_integrity(deeds: &[Deed]) -> Verdict {
+pub(crate) fn primary_integrity(deeds: &[Deed]) -> Verdict {
     let (all, mut begun) = (deliveries(deeds), BTreeSet::new());
     for (at, deed) in deeds.iter().enumerate() {
         let Deed::Broadcast { by, txn } = deed else { continue };
@@ -137,7 +137,7 @@ pub fn primary_integrity(deeds: &[Deed]) -> Verdict {
 }
 
 /// At most one process leads an epoch (the paper's discovery phase sees to it).
-pub fn one_leader_in_an_epoch(deeds: &[Deed]) -> Verdict {
+pub(crate) fn one_leader_in_an_epoch(deeds: &[Deed]) -> Verdict {
     let mut leaders = BTreeMap::new();
     for deed in deeds {
         let Deed::Lead { by, epoch } = deed else { continue };
@@ -150,7 +150,7 @@ pub fn one_leader_in_an_epoch(deeds: &[Deed]) -> Verdict {
 }
 
 /// A member that has promised an epoch to a leader never promises an earlier one, nor the same again.
-pub fn promises_are_kept(deeds: &[Deed]) -> Verdict {
+pub(crate) fn promises_are_kept(deeds: &[Deed]) -> Verdict {
     let mut promised = BTreeMap::new();
     for deed in deeds {
         match deed {
@@ -167,7 +167,7 @@ pub fn promises_are_kept(deeds: &[Deed]) -> Verdict {
 }
 
 /// When a transaction is delivered for the first time, a quorum of voters has it on disk.
-pub fn a_quorum_has_it_on_disk(deeds: &Deeds) -> Verdict {
+pub(crate) fn a_quorum_has_it_on_disk(deeds: &Deeds) -> Verdict {
     let (mut disks, mut delivered) = (BTreeMap::new(), Zxid::ZERO);
     for deed in &deeds.list {
         match deed {

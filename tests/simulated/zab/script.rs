@@ -11,7 +11,7 @@ const RULER: &str = "----";
 ///
 /// # Panics
 /// On a command that does not exist, naming it.
-pub fn play(story: &str) -> (String, Deeds) {
+pub(crate) fn play(story: &str) -> (String, Deeds) {
     listening(|| {
         let (mut told, mut stage) = (String::new(), None);
         let mut lines = story.lines();

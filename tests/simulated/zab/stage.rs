@@ -47,7 +47,7 @@ enum DiskRequest {
     Epoch(EpochFile, i64),
 }
 
-pub struct Actor {
+pub(crate) struct Actor {
     settings: Settings,
     pub disk: Disk,
     /// `None` while its process is down.
@@ -71,7 +71,7 @@ pub struct Actor {
 
 /// What differs from the defaults.
 #[derive(Clone, Copy, Default)]
-pub struct Options {
+pub(crate) struct Options {
     pub voters: usize,
     pub observers: usize,
     /// Transactions after which an epoch ends.
@@ -82,7 +82,7 @@ pub struct Options {
     pub masters: bool,
 }
 
-pub struct Stage {
+pub(crate) struct Stage {
     pub actors: Vec<Actor>,
     pub now_ms: u64,
     /// With the life of the member that it is for.
@@ -101,7 +101,7 @@ pub struct Stage {
 
 impl Stage {
     /// Members on empty disks, all started.
-    pub fn new(options: Options) -> Stage {
+    pub(crate) fn new(options: Options) -> Stage {
         let count = options.voters + options.observers;
         let role = |member| if member <= options.voters { "participant" } else { "observer" };
         let lines = (1..=count).map(|id| format!("server.{id}=s{id}:{QUORUM_PORT}:{ELECTION_PORT}:{}\n", role(id)));
@@ -136,7 +136,7 @@ impl Stage {
         stage
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.actors.len()
     }
 
@@ -151,7 +151,7 @@ impl Stage {
     // ---- time
 
     /// Time passes until nobody has said anything new for a second, or for a minute.
-    pub fn run_until_quiet(&mut self) {
+    pub(crate) fn run_until_quiet(&mut self) {
         let (mut since, end) = (self.now_ms, self.now_ms + 60_000);
         let mut told = self.telling.len();
         while self.now_ms < end.min(since + 1000) {
@@ -162,7 +162,7 @@ impl Stage {
         }
     }
 
-    pub fn run(&mut self, ms: u64) {
+    pub(crate) fn run(&mut self, ms: u64) {
         let until = self.now_ms + ms;
         while self.now_ms < until {
             self.settle();
@@ -192,7 +192,7 @@ impl Stage {
     }
 
     /// Time passes until a reader is told this word, and stands still in the middle of what follows from it.
-    pub fn run_until_told(&mut self, word: &str) {
+    pub(crate) fn run_until_told(&mut self, word: &str) {
         let end = self.now_ms + 60_000;
         while !self.telling.has(word) {
             assert!(self.now_ms < end, "nobody says {word}");
@@ -203,7 +203,7 @@ impl Stage {
     }
 
     /// Everything under way arrives; no time passes.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         while self.step() {}
     }
 
@@ -464,12 +464,12 @@ impl Stage {
     }
 
     /// Nothing passes between the two from now on; nobody is told.
-    pub fn cut(&mut self, one: usize, other: usize) {
+    pub(crate) fn cut(&mut self, one: usize, other: usize) {
         self.cuts.insert((one.min(other), one.max(other)));
     }
 
     /// The network is whole again. What was sent meanwhile arrives.
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.cuts.clear();
         for (_, other, life, news) in std::mem::take(&mut self.under_way) {
             self.news.push_back((other, life, news));
@@ -479,7 +479,7 @@ impl Stage {
     // ---- processes and disks
 
     /// Starts a member on what its disk holds.
-    pub fn start(&mut self, member: usize) {
+    pub(crate) fn start(&mut self, member: usize) {
         let now = self.now();
         let actor = &mut self.actors[member - 1];
         if actor.replica.is_some() {
@@ -498,7 +498,7 @@ impl Stage {
     }
 
     /// Its process is killed. What it has not written is lost.
-    pub fn kill(&mut self, member: usize) {
+    pub(crate) fn kill(&mut self, member: usize) {
         if self.actor(member).replica.is_some() {
             self.end_process(member);
         }
@@ -519,43 +519,43 @@ impl Stage {
     }
 
     /// Its process stands still.
-    pub fn pause(&mut self, member: usize) {
+    pub(crate) fn pause(&mut self, member: usize) {
         self.actor(member).asleep.get_or_insert_default();
     }
 
     /// It goes on, and looks at the clock before it reads what has come meanwhile.
-    pub fn wake(&mut self, member: usize) {
+    pub(crate) fn wake(&mut self, member: usize) {
         let waiting = self.actor(member).asleep.take().unwrap_or_default();
         self.tick(member);
         waiting.into_iter().for_each(|news| self.tell(member, news));
     }
 
     /// Its disk answers nothing from now on.
-    pub fn stall(&mut self, member: usize) {
+    pub(crate) fn stall(&mut self, member: usize) {
         self.actor(member).stalled.get_or_insert_default();
     }
 
     /// It answers again, everything it was asked for first.
-    pub fn land(&mut self, member: usize) {
+    pub(crate) fn land(&mut self, member: usize) {
         for request in self.actor(member).stalled.take().unwrap_or_default() {
             self.ask_disk(member, request);
         }
     }
 
     /// A bit changes on the disk of a member that is down.
-    pub fn damage(&mut self, member: usize) {
+    pub(crate) fn damage(&mut self, member: usize) {
         self.kill(member);
         self.actor(member).disk.damage();
     }
 
-    pub fn drift(&mut self, member: usize) {
+    pub(crate) fn drift(&mut self, member: usize) {
         self.kill(member);
         let Actor { disk, settings, .. } = self.actor(member);
         disk.drift(settings);
     }
 
     /// The member's disk is replaced by an empty one.
-    pub fn wipe(&mut self, member: usize) {
+    pub(crate) fn wipe(&mut self, member: usize) {
         self.kill(member);
         self.actor(member).disk = Disk::default();
         self.deeds.push(Deed::Lose { member });
@@ -573,7 +573,7 @@ impl Stage {
     }
 
     /// The client of this member connects, with the session it has.
-    pub fn connect(&mut self, member: usize) {
+    pub(crate) fn connect(&mut self, member: usize) {
         if self.answers(member) {
             let connect = self.actor(member).client.connect();
             self.turn(member, |replica, now, out| replica.on_mail(connect, now, out));
@@ -581,7 +581,7 @@ impl Stage {
     }
 
     /// The client of this member asks for something, if it is connected.
-    pub fn ask(&mut self, member: usize, requests: impl FnOnce(&mut Client) -> Vec<ToReplica>) {
+    pub(crate) fn ask(&mut self, member: usize, requests: impl FnOnce(&mut Client) -> Vec<ToReplica>) {
         if !(self.answers(member) && self.actor(member).client.is_connected()) {
             return self.telling.tell(format!("client of {member}"), "is not connected");
         }
@@ -591,14 +591,14 @@ impl Stage {
     }
 
     /// The client of a member goes to another one, with its session.
-    pub fn move_client(&mut self, member: usize, to: usize) {
+    pub(crate) fn move_client(&mut self, member: usize, to: usize) {
         let session = self.actor(member).client.give_session();
         self.actor(to).client.take_session(session);
         self.connect(to);
     }
 
     /// How each member stands.
-    pub fn show(&mut self) {
+    pub(crate) fn show(&mut self) {
         for (at, actor) in self.actors.iter().enumerate() {
             let client = &actor.client;
             let text = match &actor.replica {

@@ -18,18 +18,18 @@ struct Line {
 }
 
 #[derive(Default)]
-pub struct Telling {
+pub(crate) struct Telling {
     lines: Vec<Line>,
 }
 
 impl Telling {
     /// Something that stands for itself.
-    pub fn tell(&mut self, who: impl ToString, what: impl ToString) {
+    pub(crate) fn tell(&mut self, who: impl ToString, what: impl ToString) {
         self.lines.push(Line { who: who.to_string(), what: what.to_string(), items: Vec::new(), grows: false });
     }
 
     /// One of a kind of which many may follow: a transaction on its way.
-    pub fn count(&mut self, who: impl ToString, what: &str, item: String) {
+    pub(crate) fn count(&mut self, who: impl ToString, what: &str, item: String) {
         let who = who.to_string();
         let since = self.lines.iter().rposition(|line| !line.grows).map_or(0, |at| at + 1);
         match self.lines[since..].iter_mut().rfind(|line| line.who == who && line.what == what) {
@@ -39,16 +39,16 @@ impl Telling {
     }
 
     /// Whether this word stands in what was told since the last time.
-    pub fn has(&self, word: &str) -> bool {
+    pub(crate) fn has(&self, word: &str) -> bool {
         self.lines.iter().any(|line| line.what.split(' ').any(|told| told == word))
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.lines.iter().map(|line| 1 + line.items.len()).sum()
     }
 
     /// Everything told since the last time.
-    pub fn take(&mut self) -> String {
+    pub(crate) fn take(&mut self) -> String {
         let mut text = String::new();
         let mut lines = std::mem::take(&mut self.lines).into_iter().peekable();
         while let Some(mut line) = lines.next() {
@@ -109,11 +109,11 @@ impl Visit for Text {
 }
 
 /// Runs something whose members log into [`logged`].
-pub fn listening<T>(run: impl FnOnce() -> T) -> T {
+pub(crate) fn listening<T>(run: impl FnOnce() -> T) -> T {
     tracing::subscriber::with_default(tracing_subscriber::registry().with(Ear), run)
 }
 
 /// Warnings and errors since the last look.
-pub fn logged() -> Vec<String> {
+pub(crate) fn logged() -> Vec<String> {
     LOGGED.take()
 }

@@ -13,7 +13,7 @@ use ringkeeper_wire::codec::vote::{self, Notification, PeerState, Preamble};
 const FIELD_BYTES_MAX: usize = 4 << 20;
 
 /// One connection. Its first end dialled.
-pub struct Wire {
+pub(crate) struct Wire {
     pub port: PeerPort,
     pub ends: [(usize, LinkId); 2],
     heard: [Heard; 2],
@@ -30,7 +30,7 @@ struct Heard {
 }
 
 /// Something that a member has said.
-pub enum Saying {
+pub(crate) enum Saying {
     Vote(Notification),
     /// A packet between leader and learner.
     Packet {
@@ -41,12 +41,12 @@ pub enum Saying {
 }
 
 impl Wire {
-    pub fn new(port: PeerPort, ends: [(usize, LinkId); 2]) -> Wire {
+    pub(crate) fn new(port: PeerPort, ends: [(usize, LinkId); 2]) -> Wire {
         Wire { port, ends, heard: Default::default() }
     }
 
     /// Everything whole in what this end says, but for pings that say nothing new.
-    pub fn hear(&mut self, end: usize, bytes: &[u8], rules: TreeRules) -> Vec<Saying> {
+    pub(crate) fn hear(&mut self, end: usize, bytes: &[u8], rules: TreeRules) -> Vec<Saying> {
         let (is_election, is_caller) = (self.port == PeerPort::Election, end == 0);
         let heard = &mut self.heard[end];
         heard.bytes.extend_from_slice(bytes);
@@ -108,7 +108,7 @@ fn is_about_leases(packet: &Packet) -> bool {
 }
 
 /// What an Apache follower sends in place of `bytes`: no stamps, no votes of round 0, and nothing about leases.
-pub fn as_apache(port: PeerPort, mut bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn as_apache(port: PeerPort, mut bytes: &[u8]) -> Vec<u8> {
     let mut plain = Vec::new();
     if port == PeerPort::Election {
         // A preamble starts with a negative version, which is not the length of a vote.
@@ -168,7 +168,7 @@ fn text(packet: &Packet) -> (&'static str, String) {
 }
 
 /// A zxid, or that there is no history.
-pub fn end(zxid: Zxid) -> String {
+pub(crate) fn end(zxid: Zxid) -> String {
     if zxid == Zxid::NONE { "nothing".to_owned() } else { zxid.to_string() }
 }
 
@@ -186,6 +186,6 @@ fn record(packet: &Packet) -> String {
 }
 
 /// Whether this is a vote, not an answer to one who asks for a leader.
-pub fn is_looking(notification: &Notification) -> bool {
+pub(crate) fn is_looking(notification: &Notification) -> bool {
     notification.state == PeerState::Looking
 }

@@ -22,12 +22,12 @@ const DATA: [u8; 100] = [7; 100];
 const NOW: Now = Now { mono: Instant(1_000_000_000), wall: WallMs(1_700_000_000_000) };
 
 #[derive(Clone, Copy)]
-pub struct Clients {
+pub(super) struct Clients {
     pub connections: usize,
     pub outstanding: usize,
 }
 
-pub trait Machine: Send {
+pub(super) trait Machine: Send {
     fn has_work(&self) -> bool;
     /// Returns how many requests of clients were answered.
     fn turn(&mut self) -> Result<usize, String>;
@@ -166,7 +166,7 @@ fn boot(shards: u16) -> Result<(ReplicaSide, Vec<ShardSide>), String> {
 }
 
 /// Creates the sessions and znodes. Returns the replica, then the shard with the clients, then the other shards.
-pub fn server(shards: usize, clients: Clients) -> Result<Vec<Box<dyn Machine>>, String> {
+pub(super) fn server(shards: usize, clients: Clients) -> Result<Vec<Box<dyn Machine>>, String> {
     let (mut replica, mut sides) = boot(shards as u16)?;
     let mut call = |sides: &mut [ShardSide], conn: ConnId, encode: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = Vec::new();

@@ -39,7 +39,7 @@ const LAYOUTS: [Layout; 6] = [
 /// The unmeasured time at the start of a round.
 const LEAD_IN: Duration = Duration::from_millis(200);
 
-pub fn print(options: &Options) -> Result<(), String> {
+pub(super) fn print(options: &Options) -> Result<(), String> {
     let first = options.server_cpu.split([',', '-']).next().and_then(|cpu| cpu.parse().ok());
     let cpus = [first.ok_or("--server-cpu does not begin with a number")?, options.bench_cpu];
     let pace = Pace::new(options, 3, 1);

@@ -16,7 +16,7 @@ use super::Core;
 
 /// A transaction that every member can log. Only these can be proposed.
 #[derive(Debug)]
-pub struct Admitted<'a>(Txn<'a>);
+pub(crate) struct Admitted<'a>(Txn<'a>);
 
 impl<'a> Admitted<'a> {
     /// `None` if its log entry would be longer than `bytes_max`.
@@ -26,31 +26,31 @@ impl<'a> Admitted<'a> {
 
     // Transactions of these kinds are always short.
 
-    pub fn error(code: ErrorCode) -> Admitted<'a> {
+    pub(crate) fn error(code: ErrorCode) -> Admitted<'a> {
         Admitted(Txn::Error { code: code.code() })
     }
 
-    pub fn create_session(timeout_ms: i32) -> Admitted<'a> {
+    pub(crate) fn create_session(timeout_ms: i32) -> Admitted<'a> {
         Admitted(Txn::CreateSession { timeout_ms })
     }
 
     /// A closeSession without a list of ephemerals. Each server looks them up itself.
-    pub fn close_session() -> Admitted<'a> {
+    pub(crate) fn close_session() -> Admitted<'a> {
         Admitted(Txn::CloseSession { ephemerals: None })
     }
 
-    pub fn txn(&self) -> &Txn<'a> {
+    pub(crate) fn txn(&self) -> &Txn<'a> {
         &self.0
     }
 }
 
 impl Core {
-    pub fn admit<'a>(&self, txn: Txn<'a>) -> Option<Admitted<'a>> {
+    pub(crate) fn admit<'a>(&self, txn: Txn<'a>) -> Option<Admitted<'a>> {
         Admitted::new(txn, self.settings.record_bytes_max)
     }
 
     /// A client's request makes a transaction that is too long for the log. Returns the error for the client.
-    pub fn on_txn_too_long(&mut self, session: SessionId, now: Now) -> ErrorCode {
+    pub(crate) fn on_txn_too_long(&mut self, session: SessionId, now: Now) -> ErrorCode {
         self.telemetry.metrics.count(Counter::LargeRequestsRejected);
         if let Some(left_out) = self.refusal_log.allow(now.mono) {
             tracing::warn!(
@@ -66,7 +66,7 @@ impl Core {
     }
 
     /// A recursive removal does not fit into one transaction.
-    pub fn on_removal_too_large(&mut self, session: SessionId, now: Now) {
+    pub(crate) fn on_removal_too_large(&mut self, session: SessionId, now: Now) {
         self.telemetry.metrics.meet(Limit::Multi);
         if let Some(left_out) = self.refusal_log.allow(now.mono) {
             tracing::warn!(
@@ -78,7 +78,7 @@ impl Core {
     }
 
     /// A client's multi would keep all other clients waiting for too long. Returns the error for the client.
-    pub fn on_multi_too_long(&mut self, session: SessionId, operations: usize, now: Now) -> ErrorCode {
+    pub(crate) fn on_multi_too_long(&mut self, session: SessionId, operations: usize, now: Now) -> ErrorCode {
         self.telemetry.metrics.meet(Limit::Multi);
         if let Some(left_out) = self.refusal_log.allow(now.mono) {
             tracing::warn!(

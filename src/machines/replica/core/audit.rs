@@ -11,7 +11,7 @@ use crate::replica::Effects;
 impl ReleaseQueue {
     /// Keeps a request and its answer for the audit log. Skips forwarded requests, which the client's own server
     /// audits.
-    pub fn queue_for_audit(&mut self, submit: &Submit, zxid: Zxid, answer: &Answer) {
+    pub(crate) fn queue_for_audit(&mut self, submit: &Submit, zxid: Zxid, answer: &Answer) {
         let AnswerKind::Reply { error, body, .. } = &answer.kind else { return };
         if submit.origin == Origin::ELSEWHERE || !submit.op.is_audited() {
             return;
@@ -28,7 +28,7 @@ impl ReleaseQueue {
     }
 
     /// Hands the audit records of these committed entries to the driver.
-    pub fn emit_audit_records(&mut self, entries: &[Entry], out: &mut Effects) {
+    pub(crate) fn emit_audit_records(&mut self, entries: &[Entry], out: &mut Effects) {
         for entry in entries {
             while let Some(record) = self.take_audit_record(entry.zxid) {
                 out.audit.push(Audited::Deed(record));

@@ -29,7 +29,7 @@ impl TreeLimit {
     pub const NONE: TreeLimit = TreeLimit { bytes: u64::MAX, error: ErrorCode::BadArguments };
 }
 
-pub struct Capacity {
+pub(crate) struct Capacity {
     limit: TreeLimit,
     /// How many lookup tables of the tree count towards the weight: the replica's, and one for each shard.
     index_count: u64,
@@ -42,7 +42,7 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    pub fn new(shard_count: u16) -> Capacity {
+    pub(crate) fn new(shard_count: u16) -> Capacity {
         Capacity {
             limit: TreeLimit::NONE,
             index_count: 1 + u64::from(shard_count),
@@ -54,13 +54,13 @@ impl Capacity {
         }
     }
 
-    pub fn set_limit(&mut self, settings: &Settings, limit: TreeLimit) {
+    pub(crate) fn set_limit(&mut self, settings: &Settings, limit: TreeLimit) {
         let growth_max = Tree::growth_max(settings.record_bytes_max, self.index_count);
         (self.limit, self.always_fits_bytes) = (limit, limit.bytes.saturating_sub(growth_max));
     }
 
     /// The limit for the tree's weight, and the number of indexes that count in it.
-    pub fn limit(&self) -> (u64, u64) {
+    pub(crate) fn limit(&self) -> (u64, u64) {
         (self.limit.bytes, self.index_count)
     }
 
@@ -124,7 +124,7 @@ impl Capacity {
     }
 
     /// Warns of a tree that is near its limit, or beyond it.
-    pub fn warn_of_tree_size(&mut self, tree: &Tree, now: Now) {
+    pub(crate) fn warn_of_tree_size(&mut self, tree: &Tree, now: Now) {
         let (bytes, znodes) = (self.weight(tree), tree.znode_count());
         let Capacity { limit, near_limit_throttle, over_limit_throttle, .. } = self;
         let (tree_mib, limit_mib) = (bytes >> 20, limit.bytes >> 20);

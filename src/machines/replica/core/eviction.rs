@@ -28,7 +28,7 @@ impl EndAt {
     }
 }
 
-pub struct Eviction {
+pub(crate) struct Eviction {
     /// The last proposal when the session was evicted. A truncation below it undoes the eviction.
     pub zxid: Zxid,
     /// When the session's connection was last ordered to close, in expiry time.
@@ -37,7 +37,7 @@ pub struct Eviction {
 }
 
 #[derive(Clone)]
-pub enum EvictedFor {
+pub(crate) enum EvictedFor {
     /// `end-session`, with the operator's identities if this server has got the request.
     Operator(Option<AuthIds>),
     /// A restore on this server. No other member knows of it, and the client may return if the restore fails.
@@ -47,7 +47,7 @@ pub enum EvictedFor {
 impl Core {
     /// Handles the operator's request to end a global session. Returns whether it has proposed anything, in which case
     /// the session's member must stop serving it.
-    pub fn end_for_operator(&mut self, session: SessionId, by: &AuthIds, end_at: EndAt, now: Now) -> bool {
+    pub(crate) fn end_for_operator(&mut self, session: SessionId, by: &AuthIds, end_at: EndAt, now: Now) -> bool {
         let may_hold_locks = self.tree.ephemeral_count_of(session) > 0;
         if end_at == EndAt::Once || !may_hold_locks || !mark("end-session waits for the holder") {
             self.end_session_for(session, Xid::default(), by, now);
@@ -80,7 +80,7 @@ impl Core {
         self.note_eviction(session, self.zxids.proposed, cause);
     }
 
-    pub fn note_eviction(&mut self, session: SessionId, zxid: Zxid, cause: EvictedFor) {
+    pub(crate) fn note_eviction(&mut self, session: SessionId, zxid: Zxid, cause: EvictedFor) {
         if self.sessions.table.contains(session) {
             self.sessions.evicted.insert(session, Eviction { zxid, at: self.sessions.clock.now(), cause });
         }
@@ -88,7 +88,7 @@ impl Core {
 
     /// Evicts again the sessions that are still being touched. A member may have missed their eviction, because it was
     /// about to grant their handshake.
-    pub fn repeat_evictions(&mut self, now: Now, mut on_evicted: impl FnMut(SessionId, Zxid)) {
+    pub(crate) fn repeat_evictions(&mut self, now: Now, mut on_evicted: impl FnMut(SessionId, Zxid)) {
         let sessions = &self.sessions;
         let is_touched = |(session, eviction): &(&SessionId, &Eviction)| {
             sessions.table.last_touch(**session) > Some(eviction.at.plus_ms(REPEAT_AFTER_MS))
@@ -101,7 +101,7 @@ impl Core {
     }
 
     /// The global sessions that own ephemeral znodes, and so may hold locks.
-    pub fn holders(&self) -> impl Iterator<Item = SessionId> {
+    pub(crate) fn holders(&self) -> impl Iterator<Item = SessionId> {
         self.tree.sessions_with_ephemerals().filter(|session| self.sessions.table.contains(*session))
     }
 }

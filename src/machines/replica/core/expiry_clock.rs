@@ -6,7 +6,7 @@
 use ringkeeper_state::session::AwakeClock;
 use ringkeeper_wire::base::{Instant, ShardId};
 
-pub struct ExpiryClock {
+pub(crate) struct ExpiryClock {
     clock: AwakeClock,
     /// For each shard, the expiry time up to which it has read all client input. Never decreases.
     confirmed: Vec<Instant>,
@@ -15,40 +15,40 @@ pub struct ExpiryClock {
 impl ExpiryClock {
     /// `step_ms` is the expected interval between calls of [`ExpiryClock::advance`]. A much longer gap is treated as a
     /// stall, and most of it is skipped.
-    pub fn new(step_ms: u64, shard_count: u16, now: Instant) -> ExpiryClock {
+    pub(crate) fn new(step_ms: u64, shard_count: u16, now: Instant) -> ExpiryClock {
         let clock = AwakeClock::new(step_ms, now);
         let confirmed = vec![clock.now(); usize::from(shard_count)];
         ExpiryClock { clock, confirmed }
     }
 
-    pub fn advance(&mut self, now: Instant) {
+    pub(crate) fn advance(&mut self, now: Instant) {
         self.clock.advance(now);
     }
 
     /// The driver's clock at the last [`ExpiryClock::advance`].
-    pub fn last_advanced(&self) -> Instant {
+    pub(crate) fn last_advanced(&self) -> Instant {
         self.clock.last()
     }
 
     /// Now, in expiry time: new deadlines count from here.
-    pub fn now(&self) -> Instant {
+    pub(crate) fn now(&self) -> Instant {
         self.clock.now()
     }
 
     /// An instant of the driver's clock, in expiry time.
-    pub fn at(&self, when: Instant) -> Instant {
+    pub(crate) fn at(&self, when: Instant) -> Instant {
         self.clock.at(when)
     }
 
     /// `shard` has read every byte that had arrived by `through` (driver's clock).
-    pub fn confirm(&mut self, shard: ShardId, through: Instant) {
+    pub(crate) fn confirm(&mut self, shard: ShardId, through: Instant) {
         let through = self.clock.at(through);
         let confirmed = &mut self.confirmed[usize::from(shard.0)];
         *confirmed = through.max(*confirmed);
     }
 
     /// The expiry time up to which every shard has read all client input. Sessions may be expired up to this time.
-    pub fn confirmed(&self) -> Instant {
+    pub(crate) fn confirmed(&self) -> Instant {
         self.confirmed.iter().copied().min().unwrap_or(self.clock.now())
     }
 }

@@ -9,7 +9,7 @@ use crate::replica::Effects;
 
 impl Core {
     /// Reports a zxid where Keeper reports a Raft log index, and an epoch where Keeper reports a term.
-    pub fn on_keeper_word(&mut self, origin: Origin, word: [u8; 4], out: &mut Effects) {
+    pub(crate) fn on_keeper_word(&mut self, origin: Origin, word: [u8; 4], out: &mut Effects) {
         let (last_logged_zxid, snapshot_zxid) =
             (self.storage.journal.last_appended(), self.storage.snapshots.newest().unwrap_or(Zxid::ZERO));
         let text = match KeeperWord::from_bytes(word) {
@@ -34,7 +34,7 @@ impl Core {
         self.answer_four_letter_word(origin, text, out);
     }
 
-    pub fn answer_four_letter_word(&mut self, origin: Origin, text: String, out: &mut Effects) {
+    pub(crate) fn answer_four_letter_word(&mut self, origin: Origin, text: String, out: &mut Effects) {
         let body = Body::Encoded(text.into());
         self.answer_now(origin, AnswerKind::Reply { xid: Xid::default(), error: None, body }, out);
     }

@@ -30,7 +30,7 @@ use crate::replica::{Effects, Reload, Settings};
 
 /// How the lineage in memory and the one on disk relate.
 #[derive(Default, Debug)]
-pub enum LineageState {
+pub(crate) enum LineageState {
     /// Disk and memory agree, except for the records in the journal's queue.
     #[default]
     Same,
@@ -45,7 +45,7 @@ pub enum LineageState {
 
 /// The files of the old lineage, and where the new lineage starts.
 #[derive(Debug)]
-pub struct Replaced {
+pub(crate) struct Replaced {
     /// The zxid at which the new lineage begins.
     new_zxid: Zxid,
     /// The currentEpoch that is stored in the new lineage's first snapshot.
@@ -57,7 +57,7 @@ pub struct Replaced {
 }
 
 /// Files of a lineage that could not be read. They are never deleted, only set aside once there is a new lineage.
-pub struct Unreadable {
+pub(crate) struct Unreadable {
     pub segments: Vec<SegmentId>,
     pub snapshots: Vec<Zxid>,
     /// How far the journal had been written. The progress files keep this value until there is a new lineage, so that
@@ -66,19 +66,19 @@ pub struct Unreadable {
 }
 
 impl LineageState {
-    pub fn matches_disk(&self) -> bool {
+    pub(crate) fn matches_disk(&self) -> bool {
         matches!(self, LineageState::Same)
     }
 
     /// Whether another lineage is on its way to disk.
-    pub fn is_replacing_disk(&self) -> bool {
+    pub(crate) fn is_replacing_disk(&self) -> bool {
         matches!(self, LineageState::Writing(_) | LineageState::Named(_))
     }
 }
 
 impl Storage {
     /// Asks the driver for a state that is on disk.
-    pub fn request_reload(&mut self, what: Reload, out: &mut Effects) {
+    pub(crate) fn request_reload(&mut self, what: Reload, out: &mut Effects) {
         assert!(
             matches!(self.lineage, LineageState::Same | LineageState::Unwritten),
             "the disk is read again while it is {:?}",
@@ -89,13 +89,13 @@ impl Storage {
     }
 
     /// Builds the request for the thread that reloads the state from disk.
-    pub fn reload_order(&self, settings: &Settings, what: Reload) -> ReloadOrder {
+    pub(crate) fn reload_order(&self, settings: &Settings, what: Reload) -> ReloadOrder {
         let last = (!self.is_damaged()).then(|| self.journal.last_durable());
         ReloadOrder { what, last, settings: settings.clone() }
     }
 
     /// Reloads the state from disk if an aborted synchronization has left part of a new lineage in memory.
-    pub fn reload_if_disk_differs(&mut self, out: &mut Effects) {
+    pub(crate) fn reload_if_disk_differs(&mut self, out: &mut Effects) {
         if matches!(self.lineage, LineageState::Unwritten) {
             self.request_reload(Reload::All, out);
         }
@@ -103,7 +103,7 @@ impl Storage {
 
     /// Keeps a copy of the old files. Call right before [`DiskHandler::replace_on_disk`] if the new lineage lacks data
     /// that is on disk.
-    pub fn set_old_files_aside(&self, out: &mut Effects) {
+    pub(crate) fn set_old_files_aside(&self, out: &mut Effects) {
         if !self.is_damaged() {
             out.disk.push(DiskEffect::SetAsideHistory { below: self.journal.next_floor() });
         }
@@ -136,7 +136,7 @@ impl Storage {
 
     /// Call when a batch has become durable. The first batch of a new lineage completes the replacement. In that case,
     /// deletes the old files and returns the new currentEpoch.
-    pub fn finish_replacement(&mut self, out: &mut Effects) -> Option<i64> {
+    pub(crate) fn finish_replacement(&mut self, out: &mut Effects) -> Option<i64> {
         let replaced = match std::mem::take(&mut self.lineage) {
             LineageState::Named(replaced) => replaced,
             other => {
@@ -158,7 +158,7 @@ impl Storage {
 
     /// The journal's durable position, which the driver stores so that the next start can detect lost writes. The
     /// result lacks the epochs. `None` if there is no new position.
-    pub fn journal_progress(&self) -> Option<JournalProgress> {
+    pub(crate) fn journal_progress(&self) -> Option<JournalProgress> {
         if let Some(unreadable) = &self.unreadable {
             return Some(unreadable.progress_at_startup);
         }
@@ -169,14 +169,14 @@ impl Storage {
     }
 
     /// Whether the data was unreadable at startup, and has not been replaced yet.
-    pub fn is_damaged(&self) -> bool {
+    pub(crate) fn is_damaged(&self) -> bool {
         self.unreadable.is_some()
     }
 }
 
 impl Core {
     /// Replaces the state in memory with one that was read from the disk.
-    pub fn restore(&mut self, state: State, out: &mut Effects) {
+    pub(crate) fn restore(&mut self, state: State, out: &mut Effects) {
         assert!(
             !self.storage.lineage.is_replacing_disk() && self.storage.journal.is_idle(),
             "a state is restored while records are on their way"
@@ -187,7 +187,7 @@ impl Core {
 
     /// Replaces the state in memory with one that the disk does not have. Entries that waited for a commit are dropped.
     /// The caller must give the shards the new tree.
-    pub fn replace(&mut self, state: State, out: &mut Effects) {
+    pub(crate) fn replace(&mut self, state: State, out: &mut Effects) {
         assert!(!self.storage.lineage.is_replacing_disk(), "a lineage is replaced while another is on its way");
         self.adopt_state(state, out);
         self.storage.lineage = LineageState::Unwritten;
@@ -210,7 +210,7 @@ impl Core {
     }
 
     /// Gives every shard a copy of the tree as it is now.
-    pub fn reset_shards(&mut self, out: &mut Effects) {
+    pub(crate) fn reset_shards(&mut self, out: &mut Effects) {
         for shard in 0..self.settings.shard_count {
             let past = mail::Past { tree: self.tree.replicate(), zxid: self.zxids.proposed };
             out.mail.push((ShardId(shard), ToShard::Reset(Box::new(past))));
@@ -226,7 +226,7 @@ impl DiskHandler<'_> {
     ///
     /// # Panics
     /// If the state is not `Unwritten`, or a journal write is in flight.
-    pub fn replace_on_disk(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+    pub(crate) fn replace_on_disk(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         assert!(
             matches!(self.storage.lineage, LineageState::Unwritten),
             "a lineage is published that is {:?}",
@@ -252,7 +252,7 @@ impl DiskHandler<'_> {
 
     /// Like [`DiskHandler::replace_on_disk`], for a lineage that contains all committed transactions of the old
     /// lineage. The old files stay readable for `ringkeeper history`.
-    pub fn replace_on_disk_keeping_history(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+    pub(crate) fn replace_on_disk_keeping_history(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         let mut earlier = self.storage.durable_range();
         // The old journal may end with transactions that have just been truncated. The history must not show them.
         if earlier.through > self.zxids.proposed && mark("the kept past ends at the truncation") {
@@ -269,7 +269,7 @@ impl DiskHandler<'_> {
     /// Called when the leader whose lineage is being written has gone. Before the new snapshot is renamed, the disk
     /// keeps the old lineage, and memory has to be read again. After the rename the new lineage counts, and the server
     /// waits until it is complete.
-    pub fn cancel_replacement(&mut self, out: &mut Effects) {
+    pub(crate) fn cancel_replacement(&mut self, out: &mut Effects) {
         if self.storage.snapshots.is_renaming() {
             // The rename has been requested, and cannot be cancelled.
             return;

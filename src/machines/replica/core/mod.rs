@@ -29,36 +29,37 @@ mod stages;
 mod storage;
 mod survey;
 mod telemetry;
-pub mod truncation;
+pub(super) mod truncation;
 mod waiting;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-pub use admitted::Admitted;
+pub(super) use admitted::Admitted;
 use bytes::Bytes;
 use capacity::Capacity;
 pub use capacity::TreeLimit;
-pub use eviction::{EndAt, EvictedFor};
-pub use lineage::{LineageState, Unreadable};
-pub use order::{asks_for_ephemeral, sync_echo};
+pub use eviction::EndAt;
+pub(super) use eviction::EvictedFor;
+pub(super) use lineage::{LineageState, Unreadable};
+pub(super) use order::{asks_for_ephemeral, sync_echo};
 use reaper::Reaper;
 use removals::Removals;
-pub use restoring::Restore;
+pub(super) use restoring::Restore;
 use ringkeeper_state::journal::{BatchId, DiskNews, Journal, JournalPosition};
 use ringkeeper_state::mail::ToReplica;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_state::writers::Recorder;
 use ringkeeper_wire::base::{Now, ServerId, Throttle, Zxid};
 use ringkeeper_wire::codec::Chunks;
-pub use sessions::MOVE_XID;
+pub(super) use sessions::MOVE_XID;
 use sessions::Sessions;
 use snapshots::Snapshots;
-pub use snapshots::SnapshotsOnDisk;
-pub use space::{SpacePolicy, SpaceWait};
-pub use stages::OrderedBy;
+pub(super) use snapshots::SnapshotsOnDisk;
+pub(super) use space::{SpacePolicy, SpaceWait};
+pub(super) use stages::OrderedBy;
 use storage::Storage;
-pub use survey::copy_expiry_bucket;
+pub(super) use survey::copy_expiry_bucket;
 use telemetry::Telemetry;
 pub use telemetry::{RecoveryPoints, StartTimes};
 use waiting::ReleaseQueue;
@@ -68,11 +69,11 @@ use super::recovery::State;
 use crate::replica::Settings;
 
 /// How often the driver calls `on_tick`, in milliseconds.
-pub const TICK_MS: u64 = ringkeeper_zab::detector::timers::PING_MS;
+pub(super) const TICK_MS: u64 = ringkeeper_zab::detector::timers::PING_MS;
 
 /// The state of the write path, used by one thread. In each turn, that thread handles the pending events, and then
 /// writes the resulting records as one journal batch.
-pub struct Core {
+pub(super) struct Core {
     pub settings: Settings,
     /// The tree with every proposal applied, durable or not.
     pub tree: Tree,
@@ -106,7 +107,7 @@ pub struct Core {
 
 /// The last transaction at each stage of the write path.
 #[derive(Clone, Copy, Debug)]
-pub struct Zxids {
+pub(super) struct Zxids {
     /// The last zxid applied to the replica's tree. Decreases only when the data is truncated, reloaded or replaced.
     pub proposed: Zxid,
     /// The last zxid treated as committed. At most `proposed`, unless it is the start of an epoch (counter 0). After a
@@ -118,7 +119,7 @@ pub struct Zxids {
 
 /// The records that this server has ordered, for the learners. The journal and the wire share one encoding.
 #[derive(Default)]
-pub struct Proposals {
+pub(super) struct Proposals {
     /// True on a member of an ensemble. A standalone server keeps no proposals here.
     pub are_replicated: bool,
     /// The buffer into which records are encoded.
@@ -129,7 +130,7 @@ pub struct Proposals {
 
 impl Core {
     /// Creates a core from the recovered `state`, with its journal at `position`.
-    pub fn new(
+    pub(super) fn new(
         state: State,
         position: JournalPosition,
         settings: Settings,
@@ -163,7 +164,7 @@ impl Core {
     }
 
     /// Handles a message from a shard of a standalone server. Batches are formed in [`Core::on_turn_end`].
-    pub fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut Effects) {
+    pub(super) fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut Effects) {
         // A session's timeout must count from now. After a stall of this server, the last tick is long ago.
         self.sessions.clock.advance(now.mono);
         match mail {
@@ -196,7 +197,7 @@ impl Core {
     }
 
     /// Applies the settings that can change while the server runs.
-    pub fn retune(&mut self, settings: Settings, now: Now) {
+    pub(super) fn retune(&mut self, settings: Settings, now: Now) {
         self.settings.rules.enforce_quota = settings.rules.enforce_quota;
         self.settings.multi_ops_max = settings.multi_ops_max;
         self.storage.snapshots.retune(&settings.snapshots, now.mono);
@@ -204,7 +205,7 @@ impl Core {
     }
 
     /// The periodic work of a standalone server.
-    pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
+    pub(super) fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.sessions.clock.advance(now.mono);
         self.expire_sessions(self.sessions.clock.confirmed(), now, |_, _| {});
         if self.await_holders(now, |_, _| {}) {
@@ -222,7 +223,7 @@ impl Core {
     }
 
     /// Ends a turn of a standalone server: writes the queued records as one batch.
-    pub fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
+    pub(super) fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
         // A standalone server has no currentEpoch, so its snapshots record epoch 0.
         self.disk().start_due_snapshot(0, now, out);
         self.disk().create_pending_snapshot_file(now, out);
@@ -237,7 +238,7 @@ impl Core {
     }
 
     /// Handles the result of a disk operation.
-    pub fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects) {
+    pub(super) fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects) {
         match news {
             DiskNews::Landed(batch) => self.on_batch_durable(batch, now, out),
             DiskNews::Failed(what) => self.disk().on_disk_failed(&what, out),
@@ -274,7 +275,7 @@ impl Core {
     ///
     /// # Panics
     /// If an invariant is violated, because the server's data can no longer be trusted.
-    pub fn check(&self) {
+    pub(super) fn check(&self) {
         let (Zxids { released, committed, proposed }, journal) = (self.zxids, &self.storage.journal);
         assert!(released <= committed, "shards know {released}, committed is {committed}");
         // The start of an epoch is not a transaction. A learner commits that zxid without a proposal.

@@ -35,7 +35,7 @@ impl Core {
     /// The tree keeps the changes (`release`) only if no operation has failed, and the record is short enough for the
     /// log (`admit`).
     #[inline(never)]
-    pub fn propose_multi<'a, Op>(
+    pub(crate) fn propose_multi<'a, Op>(
         &mut self,
         submit: &Submit,
         ops: &[Op],
@@ -125,7 +125,7 @@ impl Core {
     ///
     /// The leader reports SessionExpired for any session that it does not know. If this server has a more exact error
     /// for the client, `refusal` holds it, and replaces SessionExpired in the reply.
-    pub fn apply_multi(
+    pub(crate) fn apply_multi(
         &mut self,
         header: &TxnHeader,
         ops: &[Txn<'_>],

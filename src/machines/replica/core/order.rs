@@ -24,7 +24,7 @@ use crate::replica::Effects;
 
 impl Core {
     /// A request of a standalone server's client.
-    pub fn on_submit(&mut self, submit: &Submit, now: Now) {
+    pub(crate) fn on_submit(&mut self, submit: &Submit, now: Now) {
         if self.storage.failed {
             return; // The server stops; the client will see a connection loss.
         }
@@ -38,7 +38,7 @@ impl Core {
 
     /// Validates a request and proposes its transaction. `ephemerals` is the error to return if the session may not own
     /// ephemeral znodes.
-    pub fn order(&mut self, submit: &Submit, ephemerals: Result<(), ErrorCode>, now: Now) {
+    pub(crate) fn order(&mut self, submit: &Submit, ephemerals: Result<(), ErrorCode>, now: Now) {
         if self.restore.is_pending() && self.turn_away_new_holder(submit, now) {
             return;
         }
@@ -115,7 +115,7 @@ impl Core {
 
     /// Proposes a single operation that has passed validation.
     #[inline(always)]
-    pub fn propose_one(&mut self, submit: &Submit, txn: Txn<'_>, now: Now) {
+    pub(crate) fn propose_one(&mut self, submit: &Submit, txn: Txn<'_>, now: Now) {
         let Some(txn) = self.admit(txn) else {
             let code = self.on_txn_too_long(submit.session, now);
             return self.refuse(submit, code, now);
@@ -127,7 +127,14 @@ impl Core {
 
     /// Queues the changes of a request and its answer until they are committed.
     #[inline(always)]
-    pub fn queue_reply(&mut self, submit: &Submit, zxid: Zxid, changes: Changes, error: Option<ErrorCode>, body: Body) {
+    pub(crate) fn queue_reply(
+        &mut self,
+        submit: &Submit,
+        zxid: Zxid,
+        changes: Changes,
+        error: Option<ErrorCode>,
+        body: Body,
+    ) {
         let answer = Answer { to: submit.origin, kind: AnswerKind::Reply { xid: submit.xid, error, body } };
         // Record the client as the author of this transaction, for `ringkeeper history`.
         self.writers.on_ordered(submit.session, zxid, &submit.ids, &self.settings.rules.auth);
@@ -138,7 +145,7 @@ impl Core {
     }
 
     /// Assigns the next zxid to a transaction, applies it to the replica's tree, and logs it.
-    pub fn propose(&mut self, session: SessionId, cxid: Xid, txn: &Admitted<'_>, now: Now) -> (Zxid, Changes) {
+    pub(crate) fn propose(&mut self, session: SessionId, cxid: Xid, txn: &Admitted<'_>, now: Now) -> (Zxid, Changes) {
         let header = self.next_header(session, cxid, now.wall);
         let mut changes = Changes::new();
         if let Err(code) = self.tree.apply(&header, txn.txn(), &mut changes) {
@@ -150,18 +157,18 @@ impl Core {
     }
 
     /// Allocates the next zxid.
-    pub fn next_header(&mut self, session: SessionId, cxid: Xid, time: WallMs) -> TxnHeader {
+    pub(crate) fn next_header(&mut self, session: SessionId, cxid: Xid, time: WallMs) -> TxnHeader {
         self.zxids.proposed = self.zxids.proposed.next();
         TxnHeader { session, cxid, zxid: self.zxids.proposed, time }
     }
 
-    pub fn digest(&self) -> Option<TxnDigest> {
+    pub(crate) fn digest(&self) -> Option<TxnDigest> {
         (self.settings.digest && !self.withholds_digests)
             .then(|| TxnDigest { version: DIGEST_VERSION, tree: self.tree.digest() })
     }
 
     /// Appends a transaction that this server has ordered to the journal's queue.
-    pub fn log(&mut self, header: &TxnHeader, txn: &Admitted<'_>, digest: Option<TxnDigest>, now: Now) {
+    pub(crate) fn log(&mut self, header: &TxnHeader, txn: &Admitted<'_>, digest: Option<TxnDigest>, now: Now) {
         let txn = txn.txn();
         if self.proposals.are_replicated {
             // In an ensemble, keep the record for the followers, and a checkpoint in case it is truncated later.
@@ -178,14 +185,14 @@ impl Core {
     }
 
     /// Logs a transaction from the leader, without encoding it again.
-    pub fn log_record(&mut self, zxid: Zxid, record: &[u8], now: Now) {
+    pub(crate) fn log_record(&mut self, zxid: Zxid, record: &[u8], now: Now) {
         self.storage.journal.append(zxid, |bytes| bytes.extend_from_slice(record));
         self.storage.snapshots.on_record();
         self.telemetry.on_record(zxid, now);
     }
 
     /// Sends every shard the committed entries that it does not have yet.
-    pub fn send_commits_to_shards(&mut self, out: &mut Effects) {
+    pub(crate) fn send_commits_to_shards(&mut self, out: &mut Effects) {
         if self.storage.failed {
             return;
         }
@@ -210,31 +217,31 @@ impl Core {
 
     /// Validates the requests of a client with these identities against the replica's tree.
     #[inline(always)]
-    pub fn prep<'a>(&'a self, ids: &'a [Id], ephemerals: Result<(), ErrorCode>) -> Prep<'a> {
+    pub(crate) fn prep<'a>(&'a self, ids: &'a [Id], ephemerals: Result<(), ErrorCode>) -> Prep<'a> {
         let withholds_ttl = self.possible_apache.is_some();
         Prep { tree: &self.tree, rules: &self.settings.rules, ids, ephemerals, withholds_ttl }
     }
 
     /// Refuses a write. It consumes a zxid and is logged like any other, without a digest (parity ZN-65).
-    pub fn refuse(&mut self, submit: &Submit, code: ErrorCode, now: Now) {
+    pub(crate) fn refuse(&mut self, submit: &Submit, code: ErrorCode, now: Now) {
         let header = self.next_header(submit.session, submit.xid, now.wall);
         self.refuse_at(&header, submit, code, now);
     }
 
     /// As [`Core::refuse`], for a request that has its zxid already.
-    pub fn refuse_at(&mut self, header: &TxnHeader, submit: &Submit, code: ErrorCode, now: Now) {
+    pub(crate) fn refuse_at(&mut self, header: &TxnHeader, submit: &Submit, code: ErrorCode, now: Now) {
         self.log(header, &Admitted::error(code), None, now);
         self.queue_reply(submit, header.zxid, Changes::new(), Some(code), Body::Refused(submit.body.clone()));
     }
 
     /// Queues an answer after everything proposed so far, so that answers stay in request order.
-    pub fn answer_after_commit(&mut self, to: Origin, kind: AnswerKind) {
+    pub(crate) fn answer_after_commit(&mut self, to: Origin, kind: AnswerKind) {
         let entry = self.answer_entry(to, kind);
         self.release_queue.push(entry);
     }
 
     /// An entry without changes, which is released after everything proposed so far.
-    pub fn answer_entry(&self, to: Origin, kind: AnswerKind) -> Entry {
+    pub(crate) fn answer_entry(&self, to: Origin, kind: AnswerKind) -> Entry {
         Entry {
             // On a learner, `released` may be the start of an epoch, which is above the last proposal.
             zxid: self.zxids.proposed.max(self.zxids.released),
@@ -244,7 +251,7 @@ impl Core {
     }
 
     /// Sends an answer at once. The answer must not depend on uncommitted state.
-    pub fn answer_now(&mut self, to: Origin, kind: AnswerKind, out: &mut Effects) {
+    pub(crate) fn answer_now(&mut self, to: Origin, kind: AnswerKind, out: &mut Effects) {
         self.send_commits_to_shards(out);
         let entry = Entry { zxid: self.zxids.released, changes: Changes::new(), answer: Some(Answer { to, kind }) };
         // Send only to the client's shard. Otherwise a client could fill the mailbox of another, busy shard.
@@ -252,7 +259,7 @@ impl Core {
     }
 
     /// Deletes containers and TTL nodes that nobody uses, a few at a time.
-    pub fn delete_expired_containers_and_ttls(&mut self, now: Now) {
+    pub(crate) fn delete_expired_containers_and_ttls(&mut self, now: Now) {
         for path in self.reaper.due(&self.tree, self.settings.znodes_at_once, now) {
             let prep = self.prep(&[], Ok(()));
             // The znode is checked again: it may have got a child since the scan.
@@ -268,7 +275,7 @@ impl Core {
 
     /// The reply's body for a successful `op`.
     #[inline(always)]
-    pub fn reply_body(&self, op: OpCode, changes: &Changes) -> Body {
+    pub(crate) fn reply_body(&self, op: OpCode, changes: &Changes) -> Body {
         let Some(node) = written(changes) else { return Body::None };
         match op {
             OpCode::Create => Body::Path(node.clone()),
@@ -295,7 +302,7 @@ fn malformed_error(op: OpCode, malformed: Malformed) -> ErrorCode {
 }
 
 /// `sync` answers with the path it was asked for, even a null one.
-pub fn sync_echo(body: &[u8]) -> Body {
+pub(crate) fn sync_echo(body: &[u8]) -> Body {
     let path = Reader::new(body).string_or_null().ok().flatten();
     let mut echo = Vec::new();
     match path {
@@ -307,7 +314,7 @@ pub fn sync_echo(body: &[u8]) -> Body {
 
 /// Whether the request makes an ephemeral with create or create2, alone or in a multi. Apache looks at no other
 /// operation (parity SE-43, SE-45). In a multi, ClickHouse Keeper's `CreateIfNotExists` counts too.
-pub fn asks_for_ephemeral(submit: &Submit) -> bool {
+pub(crate) fn asks_for_ephemeral(submit: &Submit) -> bool {
     match Request::decode(submit.op, Reader::new(&submit.body)) {
         Ok(Request::Create(create)) => makes_ephemeral(&create),
         Ok(Request::Multi(ops)) => {

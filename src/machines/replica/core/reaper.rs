@@ -9,7 +9,7 @@ use crate::replica::ReaperSettings;
 
 /// Scans all containers and TTL znodes once per interval, a part in each call. Returns deletable znodes at a limited
 /// rate.
-pub struct Reaper {
+pub(super) struct Reaper {
     settings: ReaperSettings,
     next_scan: Instant,
     /// The position at which the current scan continues. `None` between scans.
@@ -23,7 +23,7 @@ pub struct Reaper {
 
 impl Reaper {
     /// The first scan comes one whole interval after `now`.
-    pub fn new(settings: ReaperSettings, now: Instant) -> Reaper {
+    pub(super) fn new(settings: ReaperSettings, now: Instant) -> Reaper {
         let delete_interval_micros = 60_000_000 / settings.max_per_minute.max(1);
         let next_scan = now.plus_ms(settings.check_interval_ms);
         Reaper {
@@ -41,7 +41,7 @@ impl Reaper {
     /// While a path waits in `candidates`, a client may write or recreate its znode, or the wall clock may be set back.
     /// So each path is checked again. A path that is no longer due is dropped, and does not count against the rate
     /// limit.
-    pub fn due(&mut self, tree: &Tree, scan_count_max: usize, now: Now) -> Vec<Box<str>> {
+    pub(super) fn due(&mut self, tree: &Tree, scan_count_max: usize, now: Now) -> Vec<Box<str>> {
         let never_used_ms = self.settings.max_never_used_ms.map(|ms| ms as i64);
         if now.mono >= self.next_scan && self.scan_position.is_none() {
             self.next_scan = now.mono.plus_ms(self.settings.check_interval_ms);

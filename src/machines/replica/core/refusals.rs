@@ -13,7 +13,7 @@ use ringkeeper_wire::codec::request::MultiOp;
 use super::Core;
 
 /// One throttle for each line, so that a flood of one does not hide the other.
-pub struct RefusedCreatesLog {
+pub(super) struct RefusedCreatesLog {
     sequential: Throttle,
     ttl: Throttle,
 }

@@ -15,7 +15,7 @@ use ringkeeper_wire::base::{SessionId, Zxid};
 const BYTES_PER_ZNODE: usize = 8;
 
 #[derive(Default)]
-pub struct Removals {
+pub(super) struct Removals {
     /// The zxid of this round's first removal. The round ends when that zxid is committed.
     round_start_zxid: Zxid,
     /// The number of znodes visited in this round. Equals the sum of `by_session`.
@@ -29,7 +29,7 @@ impl Removals {
     /// With `removal_znodes_max` = 1000, a round's budget is 3000 znodes. A session's first request may use whatever is
     /// left of that. Its further requests stop when the session has used 1000, or the round has used 2000. So sessions
     /// that repeat requests always leave a third of the budget to the others.
-    pub fn allowance(&mut self, submit: &Submit, removal_znodes_max: usize, committed: Zxid) -> usize {
+    pub(super) fn allowance(&mut self, submit: &Submit, removal_znodes_max: usize, committed: Zxid) -> usize {
         debug_assert_eq!(self.visited == 0, self.by_session.is_empty(), "each visit is charged to a session");
         if self.round_start_zxid <= committed {
             *self = Removals::default();
@@ -45,7 +45,7 @@ impl Removals {
     }
 
     /// Charges the visited znodes to the round, even if the request has failed. `zxid` is the request's zxid.
-    pub fn charge(&mut self, submit: &Submit, visited: usize, zxid: Zxid) {
+    pub(super) fn charge(&mut self, submit: &Submit, visited: usize, zxid: Zxid) {
         // A request that stayed within the allowance for its own length is free.
         if visited > submit.body.len() / BYTES_PER_ZNODE {
             if self.visited == 0 {

@@ -19,7 +19,7 @@ use crate::replica::Effects;
 use crate::replica::recovery::State;
 use crate::replica::restored_epoch::epoch_after_prepared;
 
-pub enum Restore {
+pub(crate) enum Restore {
     /// No restore is running. Holds the outcome of the last restore, if any.
     Over(Option<Result<Zxid, &'static str>>),
     /// The backup waits until the sessions that own ephemeral znodes have expired, at most until this expiry time. Other
@@ -37,16 +37,16 @@ pub enum Restore {
 impl Restore {
     /// Whether a restore has been accepted, and has no outcome yet.
     #[inline]
-    pub fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         !matches!(self, Restore::Over(_))
     }
 
     /// Whether a restore has begun to interrupt the service.
-    pub fn is_under_way(&self) -> bool {
+    pub(crate) fn is_under_way(&self) -> bool {
         !matches!(self, Restore::Over(_) | Restore::Evicting(..))
     }
 
-    pub fn is_writing(&self) -> bool {
+    pub(crate) fn is_writing(&self) -> bool {
         matches!(self, Restore::Writing)
     }
 }
@@ -54,7 +54,7 @@ impl Restore {
 impl Core {
     /// Whether a standalone server serves clients. It does after its first durable journal write, except during a
     /// restore.
-    pub fn service(&self) -> Service {
+    pub(crate) fn service(&self) -> Service {
         if self.storage.has_durable_batch && !self.restore.is_under_way() {
             Service::Everybody
         } else {
@@ -62,12 +62,12 @@ impl Core {
         }
     }
 
-    pub fn send_service_to_shards(&self, out: &mut Effects) {
+    pub(crate) fn send_service_to_shards(&self, out: &mut Effects) {
         out.mail.extend((0..self.settings.shard_count).map(|shard| (ShardId(shard), ToShard::Serve(self.service()))));
     }
 
     /// Rule V6: evicts the holders that a restore waits for. Returns true when the last of them has expired.
-    pub fn await_holders(&mut self, now: Now, mut on_evicted: impl FnMut(SessionId, Zxid)) -> bool {
+    pub(crate) fn await_holders(&mut self, now: Now, mut on_evicted: impl FnMut(SessionId, Zxid)) -> bool {
         let Restore::Evicting(_, deadline) = self.restore else { return false };
         if self.holders().next().is_none() {
             if let Restore::Evicting(state, _) = std::mem::replace(&mut self.restore, Restore::Over(None)) {
@@ -102,7 +102,7 @@ impl Core {
     }
 
     /// Records the outcome of a restore. If it has failed, the clients that it has evicted may return.
-    pub fn end_restore(&mut self, outcome: Result<Zxid, &'static str>) {
+    pub(crate) fn end_restore(&mut self, outcome: Result<Zxid, &'static str>) {
         self.restore = Restore::Over(Some(outcome));
         self.sessions.evicted.retain(|_, eviction| !matches!(eviction.cause, EvictedFor::Restore));
     }
@@ -148,7 +148,7 @@ impl Core {
     ///
     /// # Panics
     /// If no backup is waiting.
-    pub fn replace_state_with_backup(&mut self, out: &mut Effects) {
+    pub(crate) fn replace_state_with_backup(&mut self, out: &mut Effects) {
         let Restore::Waiting(mut state) = std::mem::replace(&mut self.restore, Restore::Writing) else {
             panic!("no backup waits");
         };

@@ -18,11 +18,11 @@ use crate::replica::recovery::State;
 use crate::replica::{Effects, Settings};
 
 /// The cxid of the transactions that record a reconnection, a raised timeout or an eviction. See [`Core::log_move`].
-pub const MOVE_XID: Xid = Xid::NOTIFICATION;
+pub(crate) const MOVE_XID: Xid = Xid::NOTIFICATION;
 
 impl Core {
     /// A handshake with a standalone server. The shard has checked the password of a session that claims to exist.
-    pub fn on_connect(&mut self, connect: &Connect, now: Now, out: &mut Effects) {
+    pub(crate) fn on_connect(&mut self, connect: &Connect, now: Now, out: &mut Effects) {
         if self.storage.failed {
             return;
         }
@@ -38,7 +38,7 @@ impl Core {
     }
 
     /// Opens a session, or renews the one that the client claims.
-    pub fn connect(&mut self, connect: &Connect, now: Now) {
+    pub(crate) fn connect(&mut self, connect: &Connect, now: Now) {
         let Connect { origin, session, timeout_ms, .. } = *connect;
         if session == SessionId::NONE {
             return self.open_session(origin, timeout_ms, now);
@@ -53,7 +53,7 @@ impl Core {
 
     /// Rule T1: logs the timeout of a reconnection if it is longer than the stored one. ZooKeeper has no transaction
     /// type for that, but every server replaces the stored timeout when it applies another createSession.
-    pub fn log_raised_timeout(&mut self, session: SessionId, timeout_ms: i32, now: Now) {
+    pub(crate) fn log_raised_timeout(&mut self, session: SessionId, timeout_ms: i32, now: Now) {
         if self.sessions.table.timeout_ms(session).is_some_and(|stored_ms| stored_ms < timeout_ms)
             && mark("a raised timeout is logged")
         {
@@ -66,7 +66,7 @@ impl Core {
     }
 
     /// For each session that an uncommitted proposal changes, the timeout from before those proposals.
-    pub fn committed_timeouts_ms(&self) -> BTreeMap<SessionId, i32> {
+    pub(crate) fn committed_timeouts_ms(&self) -> BTreeMap<SessionId, i32> {
         let uncommitted = self.sessions.uncommitted.iter().filter(|(zxid, ..)| *zxid > self.zxids.committed);
         // Newest first, so that a session's oldest entry stays in the map.
         let mut timeouts_ms = BTreeMap::new();
@@ -75,7 +75,7 @@ impl Core {
     }
 
     /// Gives a live session to this connection, and answers the handshake.
-    pub fn grant(&mut self, connect: &Connect) {
+    pub(crate) fn grant(&mut self, connect: &Connect) {
         let Connect { origin, session, timeout_ms, .. } = *connect;
         self.transfer_session(session, Owner::Conn(origin));
         self.answer_after_commit(origin, AnswerKind::Granted { session, timeout_ms });
@@ -83,7 +83,7 @@ impl Core {
 
     /// Closes the connection of a request because too much waits for the disk: a disk that hangs must not fill the
     /// memory. The client may come back later.
-    pub fn disconnect_for_disk_backlog(&mut self, origin: Origin, now: Now, out: &mut Effects) {
+    pub(crate) fn disconnect_for_disk_backlog(&mut self, origin: Origin, now: Now, out: &mut Effects) {
         if let Some(left_out) = self.telemetry.log_throttle.allow(now.mono) {
             tracing::warn!(
                 code = "RK4005",
@@ -95,7 +95,7 @@ impl Core {
     }
 
     /// Saves the session's state before transaction `zxid` changes it, so that a truncation can restore it.
-    pub fn save_session_for_undo(&mut self, zxid: Zxid, session: SessionId) {
+    pub(crate) fn save_session_for_undo(&mut self, zxid: Zxid, session: SessionId) {
         // Only a member of an ensemble keeps proposals, and only its log can be truncated.
         if self.proposals.are_replicated {
             self.sessions.uncommitted.push_back((zxid, session, self.sessions.table.timeout_ms(session)));
@@ -113,7 +113,7 @@ impl Core {
     }
 
     /// Moves the session to `owner`, and closes its previous connection on this server (parity SE-23).
-    pub fn transfer_session(&mut self, session: SessionId, owner: Owner) {
+    pub(crate) fn transfer_session(&mut self, session: SessionId, owner: Owner) {
         if let Some(Owner::Conn(old_connection)) = self.sessions.table.owner(session)
             && owner != Owner::Conn(old_connection)
         {
@@ -127,7 +127,7 @@ impl Core {
     /// A member may keep its clients connected through an election, and needs this record to close the session's old
     /// connection. ZooKeeper has no transaction type for a move. So the record is a failed request (SessionMoved) with
     /// an xid that no client uses, which has no effect on other servers.
-    pub fn log_move(&mut self, session: SessionId, now: Now) {
+    pub(crate) fn log_move(&mut self, session: SessionId, now: Now) {
         let header = self.next_header(session, MOVE_XID, now.wall);
         self.log(&header, &Admitted::error(ErrorCode::SessionMoved), None, now);
         self.release_queue.push(Entry { zxid: header.zxid, changes: Changes::new(), answer: None });
@@ -135,13 +135,13 @@ impl Core {
 
     /// Ends a session at its client's request. The answer leaves once that is durable, and then the connection is
     /// closed.
-    pub fn close_session(&mut self, session: SessionId, xid: Xid, now: Now) {
+    pub(crate) fn close_session(&mut self, session: SessionId, xid: Xid, now: Now) {
         self.end_session(session, xid, AnswerKind::Reply { xid, error: None, body: Body::None }, now);
     }
 
     /// Ends a session and deletes its ephemerals in one transaction. Its connection on this server, if any, gets
     /// `answer`.
-    pub fn end_session(&mut self, session: SessionId, cxid: Xid, answer: AnswerKind, now: Now) {
+    pub(crate) fn end_session(&mut self, session: SessionId, cxid: Xid, answer: AnswerKind, now: Now) {
         let txn = self.list_ephemerals(session).unwrap_or_else(Admitted::close_session);
         self.save_session_for_undo(self.zxids.proposed.next(), session);
         let owner = self.sessions.close(session);
@@ -150,7 +150,7 @@ impl Core {
     }
 
     /// Ends a session at the request of someone other than its local connection, and closes that connection.
-    pub fn end_session_for(&mut self, session: SessionId, cxid: Xid, ids: &AuthIds, now: Now) {
+    pub(crate) fn end_session_for(&mut self, session: SessionId, cxid: Xid, ids: &AuthIds, now: Now) {
         self.end_session(session, cxid, AnswerKind::Hangup, now);
         // Record `ids` as the author of the closeSession, for `ringkeeper history`.
         self.writers.on_ordered(session, self.zxids.proposed, ids, &self.settings.rules.auth);
@@ -176,7 +176,7 @@ impl Core {
 
     /// Ends the sessions whose timeout has passed by `through`, a time of the expiry clock. Every shard must have read
     /// its clients' input up to that time.
-    pub fn expire_sessions(&mut self, through: Instant, now: Now, mut on_expired: impl FnMut(SessionId, Zxid)) {
+    pub(crate) fn expire_sessions(&mut self, through: Instant, now: Now, mut on_expired: impl FnMut(SessionId, Zxid)) {
         if self.storage.failed {
             return;
         }
@@ -207,7 +207,7 @@ impl Core {
 }
 
 /// The global sessions, their ids and their expiry.
-pub struct Sessions {
+pub(crate) struct Sessions {
     /// The global sessions as of the last proposal, committed or not.
     pub table: SessionTable,
     /// The recently ended sessions. `None` if local sessions are disabled.
@@ -235,7 +235,7 @@ fn session_table_of(state: &State, tick_ms: u64, clock: &ExpiryClock) -> Session
 }
 
 impl Sessions {
-    pub fn new(state: &State, settings: &Settings, now: Now) -> Sessions {
+    pub(crate) fn new(state: &State, settings: &Settings, now: Now) -> Sessions {
         let clock = ExpiryClock::new(2 * TICK_MS, settings.shard_count, now.mono);
         let ids = SessionIds::new(now.wall.0, settings.server_id, &state.highest_ids);
         Sessions {
@@ -250,7 +250,7 @@ impl Sessions {
     }
 
     /// Replaces the sessions with those of `state`.
-    pub fn adopt(&mut self, state: &State, tick_ms: u64) {
+    pub(crate) fn adopt(&mut self, state: &State, tick_ms: u64) {
         self.table = session_table_of(state, tick_ms, &self.clock);
         self.uncommitted.clear();
         self.evicted.clear();
@@ -259,7 +259,7 @@ impl Sessions {
     }
 
     /// Forgets a session whose closeSession is being logged. Returns its connection, if that is on this server.
-    pub fn close(&mut self, session: SessionId) -> Option<Origin> {
+    pub(crate) fn close(&mut self, session: SessionId) -> Option<Origin> {
         self.evicted.remove(&session);
         if let Some(ended) = &mut self.ended {
             ended.note(session);
@@ -268,12 +268,12 @@ impl Sessions {
     }
 
     #[inline]
-    pub fn is_evicted(&self, session: SessionId) -> bool {
+    pub(crate) fn is_evicted(&self, session: SessionId) -> bool {
         self.evicted.contains_key(&session) && mark("an evicted client stays out")
     }
 
     /// An id that no live session has, whichever server issued it.
-    pub fn new_id(&mut self) -> SessionId {
+    pub(crate) fn new_id(&mut self) -> SessionId {
         loop {
             let session = self.ids.next();
             if !self.table.contains(session) {
@@ -284,13 +284,13 @@ impl Sessions {
 
     /// The connection of this server that a session's client is on.
     #[inline]
-    pub fn connection_of(&self, session: SessionId) -> Option<Origin> {
+    pub(crate) fn connection_of(&self, session: SessionId) -> Option<Origin> {
         self.table.owner(session).and_then(Owner::conn)
     }
 
     /// Restarts the timeouts of these sessions, each from when its client was last active. Their shard has read all
     /// input that had arrived by `through`.
-    pub fn on_touches(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
+    pub(crate) fn on_touches(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
         for (session, last_seen) in sessions {
             self.table.hear(*session, self.clock.at(*last_seen));
         }
@@ -298,7 +298,7 @@ impl Sessions {
     }
 
     /// Handles a closed connection. Its session has no owner until the client reconnects or the session expires.
-    pub fn on_gone(&mut self, session: SessionId, origin: Origin) {
+    pub(crate) fn on_gone(&mut self, session: SessionId, origin: Origin) {
         if self.connection_of(session) == Some(origin) {
             self.table.set_owner(session, None);
         }

@@ -8,7 +8,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::stages::{OrderedBy, Stages, lengths};
 
-pub struct SlowLog {
+pub(crate) struct SlowLog {
     /// The recent slow requests, oldest first.
     pub last: VecDeque<Slow>,
     log_throttle: Throttle,
@@ -22,7 +22,13 @@ impl Default for SlowLog {
 
 impl SlowLog {
     /// Logs these requests with the time of each stage, and keeps the last ones.
-    pub fn record(&mut self, requests: Vec<SlowRequestFacts>, stages: &Stages, ordered_by: OrderedBy, now: Instant) {
+    pub(crate) fn record(
+        &mut self,
+        requests: Vec<SlowRequestFacts>,
+        stages: &Stages,
+        ordered_by: OrderedBy,
+        now: Instant,
+    ) {
         for request in requests {
             let SlowRequestFacts { op, zxid, arrived, answered, sent, .. } = request;
             let kind = if op == OpCode::Sync { RequestKind::Sync } else { RequestKind::Write };

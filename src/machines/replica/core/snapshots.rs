@@ -25,7 +25,7 @@ use super::storage::{DiskHandler, Storage};
 use super::telemetry::Telemetry;
 use crate::replica::{Effects, SnapshotSettings};
 
-pub struct Snapshots {
+pub(crate) struct Snapshots {
     settings: SnapshotSettings,
     records_since_snapshot: u64,
     /// The journal's count of written bytes when the last regular snapshot started. Never above the current count.
@@ -66,7 +66,7 @@ pub struct Snapshots {
 
 /// The snapshots found at startup.
 #[derive(Default)]
-pub struct SnapshotsOnDisk {
+pub(crate) struct SnapshotsOnDisk {
     /// In any order.
     pub files: Vec<Zxid>,
     /// The snapshot that the state was loaded from.
@@ -135,7 +135,7 @@ struct OpenSnapshot {
 
 impl Snapshots {
     /// A purge is due at once, then at every interval.
-    pub fn new(
+    pub(crate) fn new(
         settings: SnapshotSettings,
         SnapshotsOnDisk { files, loaded }: SnapshotsOnDisk,
         seed: u64,
@@ -171,7 +171,7 @@ impl Snapshots {
     }
 
     /// Applies changed settings. As at startup, a purge is then due at once.
-    pub fn retune(&mut self, settings: &SnapshotSettings, now: Instant) {
+    pub(crate) fn retune(&mut self, settings: &SnapshotSettings, now: Instant) {
         if *settings != self.settings {
             self.settings = settings.clone();
             self.next_purge = settings.purge_interval_ms.map(|_| now);
@@ -180,17 +180,17 @@ impl Snapshots {
     }
 
     /// Counts replayed records towards the next snapshot. Otherwise frequent restarts could postpone it forever.
-    pub fn on_replayed(&mut self, records: u64, bytes: u64) {
+    pub(crate) fn on_replayed(&mut self, records: u64, bytes: u64) {
         (self.records_since_snapshot, self.replayed_bytes) = (records, bytes);
     }
 
-    pub fn on_record(&mut self) {
+    pub(crate) fn on_record(&mut self) {
         self.records_since_snapshot += 1;
     }
 
     /// Returns the snapshots on disk and forgets them, because they belong to a replaced lineage. The caller deletes
     /// the files later.
-    pub fn take_file_list(&mut self) -> Vec<Zxid> {
+    pub(crate) fn take_file_list(&mut self) -> Vec<Zxid> {
         (self.records_since_snapshot, self.replayed_bytes) = (0, 0);
         if let Some(verifying) = &mut self.verifying {
             *verifying = Verification::Outdated;
@@ -199,19 +199,19 @@ impl Snapshots {
     }
 
     /// Records that these snapshots are on disk. Also undoes [`Snapshots::take_file_list`].
-    pub fn add_files(&mut self, snapshots: Vec<Zxid>) {
+    pub(crate) fn add_files(&mut self, snapshots: Vec<Zxid>) {
         self.files.retain(|file| !snapshots.contains(&file.zxid));
         self.files.extend(snapshots.into_iter().map(|zxid| SnapshotFile { zxid, is_intact: None }));
         self.files.sort_by_key(|file| file.zxid);
     }
 
     /// The oldest snapshot on disk.
-    pub fn oldest(&self) -> Option<Zxid> {
+    pub(crate) fn oldest(&self) -> Option<Zxid> {
         self.files.first().map(|file| file.zxid)
     }
 
     /// The newest snapshot on disk.
-    pub fn newest(&self) -> Option<Zxid> {
+    pub(crate) fn newest(&self) -> Option<Zxid> {
         self.files.last().map(|file| file.zxid)
     }
 
@@ -221,7 +221,7 @@ impl Snapshots {
     }
 
     /// If there is no second usable snapshot, returns [`Snapshots::newest_usable`].
-    pub fn second_newest_usable(&self) -> Zxid {
+    pub(crate) fn second_newest_usable(&self) -> Zxid {
         self.usable().nth_back(1).unwrap_or_else(|| self.newest_usable())
     }
 
@@ -245,7 +245,7 @@ impl Snapshots {
     }
 
     /// Whether a snapshot is requested or being written.
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.is_requested || self.open.is_some()
     }
 
@@ -254,11 +254,11 @@ impl Snapshots {
     }
 
     /// Whether a snapshot is being verified for a purge, or a low-space purge has just deleted files.
-    pub fn is_freeing_space(&self) -> bool {
+    pub(crate) fn is_freeing_space(&self) -> bool {
         self.is_verifying() || self.space.is_purging
     }
 
-    pub fn is_renaming(&self) -> bool {
+    pub(crate) fn is_renaming(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.is_renaming)
     }
 
@@ -330,7 +330,7 @@ impl Snapshots {
 
 impl DiskHandler<'_> {
     /// Starts a snapshot if one is due. `epoch` is stored in the snapshot as the member's currentEpoch.
-    pub fn start_due_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+    pub(crate) fn start_due_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         let journal_bytes = self.storage.journal.stats().bytes;
         let due = self.storage.snapshots.is_requested || self.storage.snapshots.is_due(journal_bytes);
         // A snapshot that becomes due during another snapshot is delayed, not skipped, to keep the replay at startup
@@ -358,7 +358,7 @@ impl DiskHandler<'_> {
     }
 
     /// Begins a snapshot if there is none yet.
-    pub fn start_first_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+    pub(crate) fn start_first_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         if self.storage.snapshots.files.is_empty()
             && self.storage.snapshots.open.is_none()
             && self.storage.lineage.matches_disk()
@@ -368,7 +368,7 @@ impl DiskHandler<'_> {
     }
 
     /// Begins a snapshot of everything proposed so far.
-    pub fn start_snapshot(&mut self, epoch: Epoch, now: Now, out: &mut Effects) {
+    pub(crate) fn start_snapshot(&mut self, epoch: Epoch, now: Now, out: &mut Effects) {
         let zxid = self.zxids.proposed;
         self.tree.snapshot_begin();
         let head = SnapshotHead {
@@ -396,7 +396,7 @@ impl DiskHandler<'_> {
     }
 
     /// Asks the disk to open the snapshot that was begun, once no answer about the previous one is outstanding.
-    pub fn create_pending_snapshot_file(&mut self, now: Now, out: &mut Effects) {
+    pub(crate) fn create_pending_snapshot_file(&mut self, now: Now, out: &mut Effects) {
         if self.storage.snapshots.cancelled.is_none()
             && let Some(open) = &mut self.storage.snapshots.open
             && !open.is_create_requested
@@ -409,7 +409,7 @@ impl DiskHandler<'_> {
     }
 
     /// Cancels the open snapshot, if any, because its state is being discarded.
-    pub fn cancel_snapshot(&mut self, out: &mut Effects) {
+    pub(crate) fn cancel_snapshot(&mut self, out: &mut Effects) {
         self.tree.snapshot_cancel();
         let Some(open) = self.storage.snapshots.open.take() else { return };
         if open.is_io_pending {
@@ -423,7 +423,7 @@ impl DiskHandler<'_> {
     }
 
     /// Called when the disk is ready for more of the open snapshot. Sends the next chunk, or goes on to the rename.
-    pub fn on_snapshot_ready(&mut self, out: &mut Effects) {
+    pub(crate) fn on_snapshot_ready(&mut self, out: &mut Effects) {
         if self.storage.snapshots.cancelled.take().is_some() {
             // This answer is about a cancelled snapshot.
             return;
@@ -450,7 +450,7 @@ impl DiskHandler<'_> {
     }
 
     /// Handles a snapshot that has been renamed to its final name.
-    pub fn on_snapshot_written(&mut self, zxid: Zxid, now: Now) {
+    pub(crate) fn on_snapshot_written(&mut self, zxid: Zxid, now: Now) {
         self.telemetry.on_snapshot_done(now);
         self.storage.snapshots.space.on_snapshot_written();
         if self.storage.snapshots.cancelled.take().is_some() {
@@ -511,7 +511,7 @@ impl Storage {
     /// Like the journal, a snapshot may hold uncommitted transactions. The first snapshot of a new lineage waits for no
     /// records, because its journal starts after it. If space is low, it waits until that journal's first segment
     /// exists.
-    pub fn rename_snapshot_when_durable(&mut self, out: &mut Effects) {
+    pub(crate) fn rename_snapshot_when_durable(&mut self, out: &mut Effects) {
         debug_assert!(
             self.snapshots.open.as_ref().is_none_or(|open| !open.fully_written || open.writer.is_none()),
             "a complete snapshot has no chunks left"
@@ -651,7 +651,7 @@ impl Storage {
 
     /// Deletes the files that neither the history nor the newest `retain_count` intact snapshots need. Snapshots are
     /// deleted first, then journal segments. No leader will truncate the journal below `committed`.
-    pub fn run_regular_purge_when_due(&mut self, committed: Zxid, now: Now, out: &mut Effects) {
+    pub(crate) fn run_regular_purge_when_due(&mut self, committed: Zxid, now: Now, out: &mut Effects) {
         if !self.lineage.matches_disk() {
             return; // The files are the old lineage's. They are deleted when the new one is on disk.
         }

@@ -71,14 +71,14 @@ impl StageTimes {
 
 /// The server that validates and orders the writes of this server's clients.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum OrderedBy {
+pub(crate) enum OrderedBy {
     ThisServer,
     Leader,
 }
 
 /// The progress of each stage.
 #[derive(Default)]
-pub struct Stages {
+pub(crate) struct Stages {
     /// The driver's latest reading of the clock. Events carry only the time at which their turn began, and a shard on
     /// the same thread may have served reads since.
     clock: Instant,
@@ -91,32 +91,32 @@ pub struct Stages {
 }
 
 impl Stages {
-    pub fn on_clock(&mut self, now: Instant) {
+    pub(crate) fn on_clock(&mut self, now: Instant) {
         self.clock = self.clock.max(now);
     }
 
     #[inline]
-    pub fn on_begun(&mut self, zxid: Zxid, now: Instant) {
+    pub(crate) fn on_begun(&mut self, zxid: Zxid, now: Instant) {
         self.begun.advance_to(zxid, now.max(self.clock));
     }
 
-    pub fn on_validated(&mut self, zxid: Zxid, now: Instant) {
+    pub(crate) fn on_validated(&mut self, zxid: Zxid, now: Instant) {
         self.on_clock(now);
         self.validated.advance_to(zxid, self.clock);
     }
 
-    pub fn on_durable(&mut self, zxid: Zxid, now: Instant) {
+    pub(crate) fn on_durable(&mut self, zxid: Zxid, now: Instant) {
         self.on_clock(now);
         self.durable.advance_to(zxid, self.clock);
     }
 
-    pub fn on_released(&mut self, zxid: Zxid, last_event: Instant) {
+    pub(crate) fn on_released(&mut self, zxid: Zxid, last_event: Instant) {
         self.released.advance_to(zxid, last_event.max(self.clock));
     }
 
     /// The microseconds from the request's arrival to the end of each stage. The times are cumulative, so that the
     /// stages' lengths still add up to the total after the caller has rounded these times.
-    pub fn ends(&self, request: &TimedRequest, ordered_by: OrderedBy) -> [u64; STAGES.len()] {
+    pub(crate) fn ends(&self, request: &TimedRequest, ordered_by: OrderedBy) -> [u64; STAGES.len()] {
         let &TimedRequest { kind, zxid, arrived, answered, sent, .. } = request;
         let since_arrival = |at: Instant| at.micros_since(arrived);
         // A stage ends no later than the next stage. A quorum may commit a zxid before this server's disk has it.
@@ -142,7 +142,7 @@ impl Stages {
 }
 
 /// The length of each stage, from the ends of all.
-pub fn lengths(ends: [u64; STAGES.len()]) -> [u64; STAGES.len()] {
+pub(super) fn lengths(ends: [u64; STAGES.len()]) -> [u64; STAGES.len()] {
     let mut start = 0;
     ends.map(|end| end - std::mem::replace(&mut start, end))
 }

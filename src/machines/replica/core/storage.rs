@@ -14,7 +14,7 @@ use super::{Core, LineageState, Unreadable, Zxids};
 use crate::replica::{Effects, Halt, Settings};
 
 /// The files of a replica, and how they relate to its memory.
-pub struct Storage {
+pub(crate) struct Storage {
     pub journal: Journal,
     pub snapshots: Snapshots,
     /// How the lineage in memory and the one on disk relate.
@@ -36,7 +36,7 @@ pub struct Storage {
 }
 
 /// Borrows the parts of [`Core`] that file operations need, such as the tree for writing a snapshot.
-pub struct DiskHandler<'a> {
+pub(crate) struct DiskHandler<'a> {
     pub(super) settings: &'a Settings,
     pub(super) zxids: &'a Zxids,
     pub(super) sessions: &'a Sessions,
@@ -48,14 +48,14 @@ pub struct DiskHandler<'a> {
 
 impl Core {
     #[inline(always)]
-    pub fn disk(&mut self) -> DiskHandler<'_> {
+    pub(crate) fn disk(&mut self) -> DiskHandler<'_> {
         let Core { settings, zxids, sessions, tree, storage, telemetry, .. } = self;
         DiskHandler { settings, zxids, sessions, tree, storage, telemetry }
     }
 }
 
 impl Storage {
-    pub fn new(journal: Journal, snapshots: Snapshots, unreadable: Option<Unreadable>) -> Storage {
+    pub(crate) fn new(journal: Journal, snapshots: Snapshots, unreadable: Option<Unreadable>) -> Storage {
         Storage {
             journal,
             snapshots,
@@ -72,26 +72,26 @@ impl Storage {
 
     /// Proof of the last durable zxid, which is required to acknowledge or vote. `None` while memory and disk have
     /// different lineages.
-    pub fn durable(&self) -> Option<Durable> {
+    pub(crate) fn durable(&self) -> Option<Durable> {
         self.journal.durable().filter(|_| self.lineage.matches_disk())
     }
 
     /// Appends an empty batch to an idle journal. A start drops a corrupt last batch as a torn write. With an empty
     /// batch after it, corruption of the last real batch is reported as damage instead. Does nothing while the state is
     /// being reloaded from disk.
-    pub fn seal_when_idle(&mut self, now: Now, out: &mut Effects) {
+    pub(crate) fn seal_when_idle(&mut self, now: Now, out: &mut Effects) {
         if !self.failed && !matches!(self.lineage, LineageState::Reading) {
             self.journal.seal_when_idle(now.mono, &mut out.disk);
         }
     }
 
-    pub fn awaits_server_list_write(&self) -> bool {
+    pub(crate) fn awaits_server_list_write(&self) -> bool {
         self.pending_server_list_writes > 0
     }
 }
 
 impl DiskHandler<'_> {
-    pub fn record_durable_batch(&mut self, batch: BatchId, now: Now) -> Durable {
+    pub(crate) fn record_durable_batch(&mut self, batch: BatchId, now: Now) -> Durable {
         let durable = self.storage.journal.landed(batch);
         // An empty batch of the old lineage may still complete after memory has switched to a new lineage.
         assert!(
@@ -106,7 +106,7 @@ impl DiskHandler<'_> {
 
     /// Stops the server after a failed journal write or sync, because the file's contents are then unknown. A new file
     /// that fails for lack of space is retried instead (`space/`).
-    pub fn on_disk_failed(&mut self, what: &str, out: &mut Effects) {
+    pub(crate) fn on_disk_failed(&mut self, what: &str, out: &mut Effects) {
         let reason = format!(
             "a write to disk has failed: {what}. Nothing after {} was acknowledged and nothing before it is lost; \
              make the disk writable (free space, repair, remount) and start again",
@@ -116,7 +116,7 @@ impl DiskHandler<'_> {
     }
 
     /// Stops the server, and lets it write nothing more. `reason` is the message for the operator.
-    pub fn halt_for_disk(&mut self, reason: String, out: &mut Effects) {
+    pub(crate) fn halt_for_disk(&mut self, reason: String, out: &mut Effects) {
         self.storage.failed = true;
         self.telemetry.metrics.count(Counter::UnrecoverableErrorCount);
         out.halt.get_or_insert(Halt(reason));
@@ -124,7 +124,7 @@ impl DiskHandler<'_> {
 
     /// Starts writing the journal's next batch, unless the disk has failed, other files must be written first, or the
     /// state is being reloaded.
-    pub fn write_next_batch(&mut self, now: Now, out: &mut Effects) {
+    pub(crate) fn write_next_batch(&mut self, now: Now, out: &mut Effects) {
         if !self.storage.failed
             && self.storage.pending_server_list_writes == 0
             && !matches!(self.storage.lineage, LineageState::Reading)

@@ -17,18 +17,18 @@ const QUOTAS_REPORTED_MAX: usize = 10_000;
 
 impl Telemetry {
     /// Sets the driver's facts about the machine; every later report shows them.
-    pub fn on_host(&mut self, facts: HostFacts) {
+    pub(crate) fn on_host(&mut self, facts: HostFacts) {
         self.survey.set_host(facts);
     }
 
     /// Starts a survey. Returns it at once if it needs no shard's part.
-    pub fn on_survey(&mut self, origin: Origin, kind: SurveyKind, out: &mut Effects) -> Option<Gathered> {
+    pub(crate) fn on_survey(&mut self, origin: Origin, kind: SurveyKind, out: &mut Effects) -> Option<Gathered> {
         self.apply_survey(kind);
         self.survey.on_ask(origin, kind, &mut out.mail)
     }
 
     /// Carries out the side effects of a survey: `srst` clears the counters, and `stmk` sets the trace mask.
-    pub fn apply_survey(&mut self, kind: SurveyKind) {
+    pub(crate) fn apply_survey(&mut self, kind: SurveyKind) {
         if kind == SurveyKind::ResetServer {
             self.metrics.reset();
             self.slow_sync_count = 0;
@@ -38,14 +38,14 @@ impl Telemetry {
     }
 
     /// Takes one shard's part. Returns the survey if it was the last that was missing.
-    pub fn on_surveyed(&mut self, ticket: u64, shard: ShardId, report: ShardReport) -> Option<Gathered> {
+    pub(crate) fn on_surveyed(&mut self, ticket: u64, shard: ShardId, report: ShardReport) -> Option<Gathered> {
         self.survey.on_surveyed(ticket, shard, report)
     }
 }
 
 impl Core {
     /// Answers the operator of a standalone server, if the survey is complete.
-    pub fn answer_survey(&self, gathered: Option<Gathered>, now: Now, out: &mut Effects) {
+    pub(crate) fn answer_survey(&self, gathered: Option<Gathered>, now: Now, out: &mut Effects) {
         if let Some(gathered) = gathered {
             let report = self.report(gathered.kind, now);
             out.mail.push(gathered.into_mail(report));
@@ -53,7 +53,7 @@ impl Core {
     }
 
     /// The report of a standalone server.
-    pub fn report(&self, kind: SurveyKind, now: Now) -> ReplicaReport {
+    pub(crate) fn report(&self, kind: SurveyKind, now: Now) -> ReplicaReport {
         let buckets =
             (kind == SurveyKind::Dump).then(|| self.sessions.table.buckets().map(copy_expiry_bucket).collect());
         let mut host = self.telemetry.survey.host().clone();
@@ -102,6 +102,6 @@ fn quota_reports(tree: &Tree) -> Vec<QuotaReport> {
 }
 
 /// Copies one expiry bucket for the `dump` report: its deadline, and the sessions that expire then.
-pub fn copy_expiry_bucket((at, ids): (u64, &BTreeSet<SessionId>)) -> (u64, Vec<SessionId>) {
+pub(crate) fn copy_expiry_bucket((at, ids): (u64, &BTreeSet<SessionId>)) -> (u64, Vec<SessionId>) {
     (at, ids.iter().copied().collect())
 }

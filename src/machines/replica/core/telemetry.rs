@@ -21,7 +21,7 @@ const DIGEST_EVERY: i64 = 128;
 const DIGESTS_MAX: usize = 1024;
 
 /// The replica's metrics and timers.
-pub struct Telemetry {
+pub(crate) struct Telemetry {
     /// The monitoring commands that wait for the shards' reports.
     pub(super) survey: Survey,
     pub metrics: Metrics,
@@ -71,7 +71,7 @@ impl RecoveryPoints {
 }
 
 impl Telemetry {
-    pub fn new(shard_count: u16, now: Now) -> Telemetry {
+    pub(crate) fn new(shard_count: u16, now: Now) -> Telemetry {
         Telemetry {
             survey: Survey::new(shard_count),
             metrics: Metrics::default(),
@@ -93,22 +93,22 @@ impl Telemetry {
     }
 
     /// Counts a client's request that may change something.
-    pub fn on_request(&mut self) {
+    pub(crate) fn on_request(&mut self) {
         self.metrics.count(Counter::PrepProcessorRequestQueued);
     }
 
     /// A record was appended to the journal's queue.
-    pub fn on_record(&mut self, zxid: Zxid, now: Now) {
+    pub(crate) fn on_record(&mut self, zxid: Zxid, now: Now) {
         self.stages.on_begun(zxid, now.mono);
         self.queue_began.get_or_insert(now.mono);
     }
 
-    pub fn on_slow(&mut self, requests: Vec<SlowRequestFacts>, ordered_by: OrderedBy, now: Instant) {
+    pub(crate) fn on_slow(&mut self, requests: Vec<SlowRequestFacts>, ordered_by: OrderedBy, now: Instant) {
         self.slow.record(requests, &self.stages, ordered_by, now);
     }
 
     /// Adds a shard's samples to the histograms.
-    pub fn on_timed(&mut self, samples: &[TimedRequest], ordered_by: OrderedBy) {
+    pub(crate) fn on_timed(&mut self, samples: &[TimedRequest], ordered_by: OrderedBy) {
         let latencies = &mut *self.metrics.latencies;
         for sample in samples {
             latencies.requests[sample.kind as usize].add(sample.sent.micros_since(sample.arrived), sample.weight);
@@ -122,7 +122,7 @@ impl Telemetry {
     }
 
     /// Counts the batch that is about to leave for the disk.
-    pub fn on_disk_effects(&mut self, effects: &[DiskEffect], now: Now) {
+    pub(crate) fn on_disk_effects(&mut self, effects: &[DiskEffect], now: Now) {
         for effect in effects {
             match effect {
                 DiskEffect::WriteBatch(batch) => {
@@ -143,7 +143,7 @@ impl Telemetry {
     }
 
     /// The batch in flight is durable. `slow_ms`: a sync that takes longer counts as slow.
-    pub fn on_batch_durable(&mut self, now: Now, slow_ms: u64) {
+    pub(crate) fn on_batch_durable(&mut self, now: Now, slow_ms: u64) {
         if let Some(sent) = self.batch_sent.take() {
             let took_ms = now.mono.millis_since(sent);
             self.metrics.add(Basic::Fsynctime, took_ms);
@@ -159,18 +159,18 @@ impl Telemetry {
         }
     }
 
-    pub fn on_snapshot_done(&mut self, now: Now) {
+    pub(crate) fn on_snapshot_done(&mut self, now: Now) {
         if let Some(opened) = self.snapshot_opened.take() {
             self.metrics.add(Basic::Snapshottime, now.mono.millis_since(opened));
         }
     }
 
     /// Forgets the digests after the data was truncated or replaced.
-    pub fn forget_digests(&mut self) {
+    pub(crate) fn forget_digests(&mut self) {
         self.digests.clear();
     }
 
-    pub fn note_digest(&mut self, zxid: Zxid, digest: i64) {
+    pub(crate) fn note_digest(&mut self, zxid: Zxid, digest: i64) {
         if zxid.0 % DIGEST_EVERY == 0 {
             if self.digests.len() == DIGESTS_MAX {
                 self.digests.pop_front();
@@ -193,7 +193,7 @@ pub struct StartTimes {
 
 impl Telemetry {
     /// Records the startup times, which the I/O layer has measured.
-    pub fn on_started(&mut self, times: &StartTimes) {
+    pub(crate) fn on_started(&mut self, times: &StartTimes) {
         let metrics = &mut self.metrics;
         metrics.add(Basic::Dbinittime, times.all_ms);
         metrics.add(Basic::StartupSnapLoadTime, times.snapshot_ms);
@@ -210,7 +210,7 @@ const ACK_SAMPLE_EVERY_MS: u64 = 50;
 /// Measures how long followers take to acknowledge. One proposal is timed for each follower now and then, so a write
 /// pays nothing. Only used on a leader.
 #[derive(Default)]
-pub struct AckTimer {
+pub(crate) struct AckTimer {
     /// The last proposal at the end of the previous turn.
     previous_turn_zxid: Zxid,
     next_sample_at: Instant,
@@ -221,7 +221,7 @@ pub struct AckTimer {
 impl AckTimer {
     /// Records the latency of each timed proposal that has been acknowledged, and starts new samples if they are due.
     /// Everything up to `proposed` has been sent.
-    pub fn on_turn_end(&mut self, leader: &Leader, proposed: Zxid, now: Instant, metrics: &mut Metrics) {
+    pub(crate) fn on_turn_end(&mut self, leader: &Leader, proposed: Zxid, now: Instant, metrics: &mut Metrics) {
         let followers = || leader.learners().acknowledged();
         self.pending_acks.retain(|&(follower, zxid, since)| {
             let acked = match follower {

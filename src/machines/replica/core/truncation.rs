@@ -16,7 +16,7 @@ use crate::replica::recovery::{BootMedia, JournalProgress};
 use crate::replica::{Effects, Replica};
 
 /// A session whose createSession is among the truncated proposals.
-pub struct TruncatedSession {
+pub(crate) struct TruncatedSession {
     pub session: SessionId,
     pub origin: Origin,
     /// The timeout with which the session was created.
@@ -59,7 +59,7 @@ pub enum Rewound {
 
 /// A pending rewind of the journal to `to`.
 #[derive(Clone, Copy)]
-pub struct Rewinding {
+pub(crate) struct Rewinding {
     /// The last zxid to keep. Below the journal's last durable zxid.
     pub to: Zxid,
     is_sent_to_driver: bool,
@@ -68,14 +68,14 @@ pub struct Rewinding {
 impl Core {
     /// Drops the undo state of committed transactions, which are never truncated.
     #[inline]
-    pub fn forget_checkpoints(&mut self) {
+    pub(crate) fn forget_checkpoints(&mut self) {
         self.tree.forget_checkpoints(self.zxids.committed);
         while self.sessions.uncommitted.pop_front_if(|(zxid, ..)| *zxid <= self.zxids.committed).is_some() {}
     }
 
     /// Rolls the tree back to `to`, so that memory and disk differ. Returns false, and changes nothing, if there is no
     /// such checkpoint.
-    pub fn return_to(&mut self, to: Zxid, out: &mut Effects) -> bool {
+    pub(crate) fn return_to(&mut self, to: Zxid, out: &mut Effects) -> bool {
         self.forget_checkpoints();
         if !self.storage.lineage.matches_disk() || !mark("proposals are undone in memory") || !self.tree.return_to(to) {
             return false;
@@ -87,7 +87,7 @@ impl Core {
 
     /// Rolls the sessions back to the last remaining proposal. Sessions keep their connections, except those in
     /// `closing_connections`. Returns the connected sessions that no longer exist.
-    pub fn truncate_sessions(&mut self, closing_connections: &BTreeSet<Origin>) -> Vec<TruncatedSession> {
+    pub(crate) fn truncate_sessions(&mut self, closing_connections: &BTreeSet<Origin>) -> Vec<TruncatedSession> {
         let sessions = &mut self.sessions;
         let old_table = std::mem::replace(&mut sessions.table, SessionTable::new(self.settings.tick_ms));
         let mut timeouts_ms = BTreeMap::from_iter(old_table.iter());
@@ -118,7 +118,7 @@ impl Core {
     }
 
     /// Handles the result of a rewind. Unless it has succeeded, memory and disk still differ (`Unwritten`).
-    pub fn on_rewound(&mut self, outcome: Rewound, out: &mut Effects) {
+    pub(crate) fn on_rewound(&mut self, outcome: Rewound, out: &mut Effects) {
         (self.storage.rewinding, self.storage.lineage) = (None, LineageState::Unwritten);
         match outcome {
             Rewound::Done(end) => {
@@ -134,7 +134,7 @@ impl Core {
 impl Storage {
     /// Starts a rewind if possible, after the tree was rolled back to `to` for the leader of `epoch`. Returns whether a
     /// rewind is pending.
-    pub fn begin_rewind(&mut self, to: Zxid, epoch: Epoch) -> bool {
+    pub(crate) fn begin_rewind(&mut self, to: Zxid, epoch: Epoch) -> bool {
         let last = self.journal.last_durable();
         // Never rewind proposals of the leader's own epoch. The leader may still count this member's acknowledgements
         // of them. With `ringkeeper.earlyCommit`, a follower may even have committed some without waiting for COMMIT.

@@ -8,7 +8,7 @@ use ringkeeper_wire::base::Zxid;
 
 /// The entries that the shards have not received yet.
 #[derive(Default)]
-pub struct ReleaseQueue {
+pub(crate) struct ReleaseQueue {
     /// In zxid order. An answer without a transaction repeats an earlier zxid. An entry leaves when its zxid is
     /// committed.
     entries: VecDeque<Entry>,
@@ -26,23 +26,23 @@ pub struct ReleaseQueue {
 
 impl ReleaseQueue {
     #[inline(always)]
-    pub fn push(&mut self, entry: Entry) {
+    pub(crate) fn push(&mut self, entry: Entry) {
         self.entries.push_back(entry);
     }
 
     /// Queues an answer that also waits for [`ReleaseQueue::confirm`]. Everything behind it waits with it.
-    pub fn push_unconfirmed(&mut self, entry: Entry) {
+    pub(crate) fn push_unconfirmed(&mut self, entry: Entry) {
         self.unconfirmed.push_back(self.entries.len());
         self.push(entry);
     }
 
     /// The oldest unconfirmed answer may leave.
-    pub fn confirm(&mut self) {
+    pub(crate) fn confirm(&mut self) {
         self.unconfirmed.pop_front();
     }
 
     /// The entries that may leave when everything up to `committed` is committed.
-    pub fn take(&mut self, committed: Zxid) -> Option<Arc<[Entry]>> {
+    pub(crate) fn take(&mut self, committed: Zxid) -> Option<Arc<[Entry]>> {
         debug_assert!(
             self.unconfirmed.back().is_none_or(|index| *index < self.entries.len()),
             "an unconfirmed answer is still queued"
@@ -62,17 +62,17 @@ impl ReleaseQueue {
     }
 
     /// Keeps a record for the audit log until the entry of `zxid` leaves.
-    pub fn push_audit_record(&mut self, zxid: Zxid, record: AuditedWrite) {
+    pub(crate) fn push_audit_record(&mut self, zxid: Zxid, record: AuditedWrite) {
         self.audit_records.push_back((zxid, record));
     }
 
     /// Takes the oldest audit record, if its zxid is at most `through`.
-    pub fn take_audit_record(&mut self, through: Zxid) -> Option<AuditedWrite> {
+    pub(crate) fn take_audit_record(&mut self, through: Zxid) -> Option<AuditedWrite> {
         self.audit_records.pop_front_if(|(zxid, _)| *zxid <= through).map(|(_, record)| record)
     }
 
     /// Inserts an empty entry for `begin`, the first zxid of an epoch, after the entries of earlier epochs.
-    pub fn begin_epoch(&mut self, begin: Zxid) {
+    pub(crate) fn begin_epoch(&mut self, begin: Zxid) {
         debug_assert!(self.unconfirmed.is_empty(), "nobody has asked the new leader for anything yet");
         let at = self.entries.iter().take_while(|entry| entry.zxid <= begin).count();
         self.entries.insert(at, Entry { zxid: begin, changes: Changes::new(), answer: None });
@@ -80,14 +80,14 @@ impl ReleaseQueue {
 
     /// Queues answers to overtaken `sync` requests. If an answer's write has already been sent to the shards, the
     /// answer will go to the front of the queue.
-    pub fn push_overtaken(&mut self, answers: Vec<(Zxid, Answer)>) {
+    pub(crate) fn push_overtaken(&mut self, answers: Vec<(Zxid, Answer)>) {
         self.overtaken_syncs.extend(answers);
     }
 
     /// Moves the overtaken answers whose writes are committed into `entries`. `released` is the last zxid that was sent
     /// to the shards.
     #[inline]
-    pub fn queue_overtaken_syncs(&mut self, committed: Zxid, released: Zxid) {
+    pub(crate) fn queue_overtaken_syncs(&mut self, committed: Zxid, released: Zxid) {
         if self.overtaken_syncs.front().is_some_and(|(zxid, _)| *zxid <= committed) {
             let due =
                 std::iter::from_fn(|| self.overtaken_syncs.pop_front_if(|(zxid, _)| *zxid <= committed)).collect();
@@ -113,7 +113,7 @@ impl ReleaseQueue {
     }
 
     /// Drops all answers, because their clients are gone. The proposals stay: they may still be committed.
-    pub fn forget_answers(&mut self) {
+    pub(crate) fn forget_answers(&mut self) {
         self.unconfirmed.clear();
         self.overtaken_syncs.clear();
         for entry in &mut self.entries {
@@ -121,12 +121,12 @@ impl ReleaseQueue {
         }
     }
 
-    pub fn answers(&self) -> impl Iterator<Item = &Answer> {
+    pub(crate) fn answers(&self) -> impl Iterator<Item = &Answer> {
         self.entries.iter().filter_map(|entry| entry.answer.as_ref())
     }
 
     /// Takes these answers out of their entries.
-    pub fn take_answers(&mut self, mut is_wanted: impl FnMut(Zxid, &Answer) -> bool) -> Vec<Answer> {
+    pub(crate) fn take_answers(&mut self, mut is_wanted: impl FnMut(Zxid, &Answer) -> bool) -> Vec<Answer> {
         self.entries
             .iter_mut()
             .filter_map(|Entry { zxid, answer, .. }| answer.take_if(|it| is_wanted(*zxid, it)))
@@ -134,12 +134,12 @@ impl ReleaseQueue {
     }
 
     /// Removes and returns the unconfirmed answers. Call when this server stops leading.
-    pub fn take_unconfirmed(&mut self) -> Vec<Answer> {
+    pub(crate) fn take_unconfirmed(&mut self) -> Vec<Answer> {
         self.unconfirmed.drain(..).filter_map(|position| self.entries[position].answer.take()).collect()
     }
 
     /// Drops the entries after `zxid`, and returns their answers.
-    pub fn truncate_after(&mut self, zxid: Zxid) -> Vec<(Zxid, Answer)> {
+    pub(crate) fn truncate_after(&mut self, zxid: Zxid) -> Vec<(Zxid, Answer)> {
         let entries = self.entries.split_off(self.entries.partition_point(|entry| entry.zxid <= zxid));
         self.audit_records.retain(|(of, _)| *of <= zxid);
         let syncs = self.overtaken_syncs.split_off(self.overtaken_syncs.partition_point(|(write, _)| *write <= zxid));
@@ -147,34 +147,34 @@ impl ReleaseQueue {
     }
 
     #[inline]
-    pub fn next_position(&self) -> u64 {
+    pub(crate) fn next_position(&self) -> u64 {
         self.released_count + self.entries.len() as u64
     }
 
     /// Whether the entry at `position` has been sent to the shards.
     #[inline]
-    pub fn is_released(&self, position: u64) -> bool {
+    pub(crate) fn is_released(&self, position: u64) -> bool {
         position < self.released_count
     }
 
-    pub fn drop_answer(&mut self, position: u64) {
+    pub(crate) fn drop_answer(&mut self, position: u64) {
         self.entries[(position - self.released_count) as usize]
             .answer
             .take()
             .expect("the request at this place has an answer");
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = ReleaseQueue::default();
     }
 
     /// Whether the newest entry is not older than the oldest.
-    pub fn is_in_order(&self) -> bool {
+    pub(crate) fn is_in_order(&self) -> bool {
         self.entries.front().is_none_or(|oldest| self.entries.back().is_some_and(|newest| oldest.zxid <= newest.zxid))
     }
 
     /// How many entries carry no answer.
-    pub fn answerless_count(&self) -> usize {
+    pub(crate) fn answerless_count(&self) -> usize {
         self.entries.iter().filter(|entry| entry.answer.is_none()).count()
     }
 }

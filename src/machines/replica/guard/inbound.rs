@@ -14,9 +14,9 @@ use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT, settings};
 use crate::replica::{PeerEffect, PeerPort};
 
 /// How long a caller may take from its preamble to its first token. It normally sends both together.
-pub const FIRST_TOKEN_TIMEOUT_MS: u64 = 250;
+pub(super) const FIRST_TOKEN_TIMEOUT_MS: u64 = 250;
 
-pub struct Inbound {
+pub(super) struct Inbound {
     pub from: IpAddr,
     /// The caller still has to send its preamble, which comes before the proof.
     awaits_preamble: bool,
@@ -46,7 +46,7 @@ struct TokenReply {
 }
 
 impl Inbound {
-    pub fn new(from: IpAddr, port: PeerPort, now: Instant) -> Inbound {
+    pub(super) fn new(from: IpAddr, port: PeerPort, now: Instant) -> Inbound {
         Inbound {
             from: from.to_canonical(),
             awaits_preamble: port == PeerPort::Election,
@@ -61,7 +61,7 @@ impl Inbound {
     }
 
     /// Whether to assume that the caller does not use SASL: it has sent no token in time, and output is waiting.
-    pub fn is_silent_too_long(&self, now: Instant) -> bool {
+    pub(super) fn is_silent_too_long(&self, now: Instant) -> bool {
         self.progress == Progress::default()
             && !self.held_effects.is_empty()
             && now.millis_since(self.last_received) >= FIRST_TOKEN_TIMEOUT_MS
@@ -69,7 +69,7 @@ impl Inbound {
 
     /// Parses the preamble, if one is expected, and then the SASL tokens. Each `cut` returns the first complete message
     /// and its length, or `None` if more bytes are needed.
-    pub fn on_bytes(&mut self, bytes: &[u8], now: Instant, context: &mut LinkContext<'_>) -> AuthResult {
+    pub(super) fn on_bytes(&mut self, bytes: &[u8], now: Instant, context: &mut LinkContext<'_>) -> AuthResult {
         self.received.extend_from_slice(bytes);
         self.last_received = now;
         if self.awaits_preamble {
@@ -116,7 +116,7 @@ impl Inbound {
 
     /// Handles the Kerberos library's result. After the last token, `client` has the caller's principal and the
     /// authorization id that it asks for.
-    pub fn on_ticket(&mut self, news: TicketNews, context: &mut LinkContext<'_>) -> AuthResult {
+    pub(super) fn on_ticket(&mut self, news: TicketNews, context: &mut LinkContext<'_>) -> AuthResult {
         self.awaits_kerberos = false;
         let answer = news.map_err(AuthError::Kerberos).and_then(|Ticket { token, client }| {
             client.iter().try_for_each(|(principal, authorization_id)| {

@@ -17,12 +17,12 @@ use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT, settings};
 use crate::replica::PeerEffect;
 
 /// How long a whole proof may take.
-pub const AUTH_TIMEOUT_MS: u64 = 10_000;
+pub(super) const AUTH_TIMEOUT_MS: u64 = 10_000;
 
 /// How long the guard waits before it reports a refusal, because the replica then reconnects at once.
-pub const RETRY_DELAY_MS: u64 = 1_000;
+pub(super) const RETRY_DELAY_MS: u64 = 1_000;
 
-pub struct Outbound {
+pub(super) struct Outbound {
     /// The host of the other member.
     pub host: String,
     stage: OutboundStage,
@@ -55,7 +55,7 @@ enum OutboundStage {
 
 impl Outbound {
     /// If the peer has several addresses, the last address gives the host name, as in ZooKeeper.
-    pub fn new(to: &[PeerAddress], now: Instant) -> Outbound {
+    pub(super) fn new(to: &[PeerAddress], now: Instant) -> Outbound {
         let host = to.last().map(|address| address.host.clone()).unwrap_or_default();
         Outbound {
             host,
@@ -67,31 +67,31 @@ impl Outbound {
         }
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         matches!(self.stage, OutboundStage::Idle)
     }
 
-    pub fn is_authenticating(&self) -> bool {
+    pub(super) fn is_authenticating(&self) -> bool {
         !matches!(self.stage, OutboundStage::Idle | OutboundStage::Refused)
     }
 
     /// Whether the proof has timed out, or the delay after a refusal has passed.
-    pub fn is_timer_expired(&self, now: Instant) -> bool {
+    pub(super) fn is_timer_expired(&self, now: Instant) -> bool {
         !self.is_idle()
             && now.millis_since(self.since) >= if self.is_authenticating() { AUTH_TIMEOUT_MS } else { RETRY_DELAY_MS }
     }
 
-    pub fn hold(&mut self, effect: PeerEffect) {
+    pub(super) fn hold(&mut self, effect: PeerEffect) {
         self.is_closed_by_replica |= matches!(effect, PeerEffect::Close { .. });
         self.held_effects.push(effect);
     }
 
-    pub fn on_refused(&mut self, now: Instant) {
+    pub(super) fn on_refused(&mut self, now: Instant) {
         (self.stage, self.since) = (OutboundStage::Refused, now);
     }
 
     /// Takes the replica's first bytes. The preamble, if they begin with one, goes before the proof; the rest waits.
-    pub fn begin(&mut self, mut bytes: Bytes, now: Instant, context: &mut LinkContext<'_>) {
+    pub(super) fn begin(&mut self, mut bytes: Bytes, now: Instant, context: &mut LinkContext<'_>) {
         // A connection to a quorum port has no preamble. But its first bytes can look like the legacy preamble, which
         // is only a server id. So the legacy form does not count.
         let preamble_bytes = match Preamble::cut(&bytes) {
@@ -112,7 +112,7 @@ impl Outbound {
         }
     }
 
-    pub fn on_bytes(&mut self, bytes: &[u8], context: &mut LinkContext<'_>) -> AuthResult {
+    pub(super) fn on_bytes(&mut self, bytes: &[u8], context: &mut LinkContext<'_>) -> AuthResult {
         self.received.extend_from_slice(bytes);
         let record =
             proof::cut(&self.received, settings::token_bytes_max(context.settings)).map_err(AuthError::Malformed)?;
@@ -145,7 +145,7 @@ impl Outbound {
         WAIT
     }
 
-    pub fn on_ticket(&mut self, news: TicketNews, context: &mut LinkContext<'_>) -> AuthResult {
+    pub(super) fn on_ticket(&mut self, news: TicketNews, context: &mut LinkContext<'_>) -> AuthResult {
         let token = news.map(|ticket| ticket.token.unwrap_or_default()).map_err(AuthError::Kerberos);
         match &self.stage {
             OutboundStage::FetchingTicket { preamble_bytes } => {

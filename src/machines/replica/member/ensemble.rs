@@ -16,7 +16,7 @@ use super::wrong_trees::UnconfirmedCopy;
 use crate::replica::recovery::CommitsOnDisk;
 use crate::replica::{ApacheLimits, EnsembleSettings};
 
-pub struct Ensemble {
+pub(crate) struct Ensemble {
     /// The settings include the active list of servers, which only [`Membership`] changes.
     pub settings: EnsembleSettings,
     /// Set once at startup.
@@ -35,7 +35,7 @@ pub struct Ensemble {
 }
 
 /// Settings that Apache does not have.
-pub struct Tuning {
+pub(crate) struct Tuning {
     /// How long clients wait at most for an election. With 0 they are disconnected at once.
     pub hold_ms: u64,
     /// The packet size limits of Apache members, if they are below this server's limits.
@@ -50,13 +50,13 @@ pub struct Tuning {
 
 impl Tuning {
     #[inline]
-    pub fn exceeds_apache_limit(&self, request: &[u8]) -> bool {
+    pub(crate) fn exceeds_apache_limit(&self, request: &[u8]) -> bool {
         self.apache_limits.is_some_and(|apache| request.len() > apache.request_bytes)
     }
 }
 
 impl Ensemble {
-    pub fn new(settings: EnsembleSettings, commits: CommitsOnDisk, seed: u64, now: Instant) -> Ensemble {
+    pub(crate) fn new(settings: EnsembleSettings, commits: CommitsOnDisk, seed: u64, now: Instant) -> Ensemble {
         Ensemble {
             tuning: Tuning {
                 hold_ms: limits::ELECTION_HOLD_MS,
@@ -76,31 +76,31 @@ impl Ensemble {
     }
 
     /// The active list of servers, and the pending next list, if any.
-    pub fn views(&self) -> Views {
+    pub(crate) fn views(&self) -> Views {
         self.membership.views(&self.settings)
     }
 
-    pub fn identity(&self) -> Option<Identity> {
+    pub(crate) fn identity(&self) -> Option<Identity> {
         self.voting.credentials.identity()
     }
 
     /// At each tick of a leader: the next step towards an agreed identity (`election/credentials.rs`).
-    pub fn agree_on_identity(&mut self, leader: &mut Leader) {
+    pub(crate) fn agree_on_identity(&mut self, leader: &mut Leader) {
         if let Some(next) = self.voting.credentials.next_identity(leader, self.settings.me, || self.views()) {
             self.voting.change_identity(next, Some(leader.learners_mut()));
         }
     }
 
-    pub fn other_voters(&self) -> impl Iterator<Item = ServerId> {
+    pub(crate) fn other_voters(&self) -> impl Iterator<Item = ServerId> {
         self.settings.view.voters().filter(|voter| *voter != self.settings.me)
     }
 
     /// Asks the other voters whom they follow.
-    pub fn ask_voters_for_leader(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn ask_voters_for_leader(&mut self, cx: &mut Context<'_>) {
         self.notify_voters(&self.voting.election().question(), cx);
     }
 
-    pub fn notify_voters(&mut self, notification: &[u8], cx: &mut Context<'_>) {
+    pub(crate) fn notify_voters(&mut self, notification: &[u8], cx: &mut Context<'_>) {
         for voter in self.settings.view.voters() {
             self.voting.notify(voter, notification, &self.settings, cx);
         }

@@ -27,14 +27,14 @@ use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, ReloadResu
 
 /// The core, the time and the effects buffer, borrowed for one event. A driver's turn may have many events, and ends
 /// with [`Member::on_turn_end`].
-pub struct Turn<'a> {
+pub(crate) struct Turn<'a> {
     pub core: &'a mut Core,
     pub now: Now,
     pub out: &'a mut Effects,
 }
 
 /// A [`Turn`] plus the step queue. Every handler gets this as `cx`.
-pub struct Context<'a> {
+pub(crate) struct Context<'a> {
     pub core: &'a mut Core,
     pub now: Now,
     pub out: &'a mut Effects,
@@ -78,14 +78,14 @@ impl Member {
     }
 
     /// Handles mail from a shard. Any resulting transaction is written later, in [`Member::on_turn_end`].
-    pub fn on_mail(&mut self, mail: ToReplica, turn: &mut Turn<'_>) {
+    pub(crate) fn on_mail(&mut self, mail: ToReplica, turn: &mut Turn<'_>) {
         // A session's timeout must count from now. After a stall of this server, the last tick is long ago.
         turn.core.sessions.clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.route_mail(mail, cx));
     }
 
     /// Handles an event on a connection to another member, or a completed write of an epoch file.
-    pub fn on_peer(&mut self, event: PeerNews<'_>, turn: &mut Turn<'_>) {
+    pub(crate) fn on_peer(&mut self, event: PeerNews<'_>, turn: &mut Turn<'_>) {
         // As in `on_mail`: the timeouts of the sessions that a learner reports count from now.
         turn.core.sessions.clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.route_peer_event(event, cx));
@@ -95,7 +95,7 @@ impl Member {
     }
 
     /// Records why a connection attempt has failed. The link itself ends with [`PeerNews::Closed`].
-    pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+    pub(crate) fn on_dial_failed(&mut self, link: LinkId, why: &str) {
         match self.links.get(link) {
             Some(LinkKind::Leader) => self.diagnostics.on_dial_failed(why),
             _ => self.ensemble.voting.on_dial_failed(link, why),
@@ -103,7 +103,7 @@ impl Member {
     }
 
     /// Handles a durable journal batch. A leader counts its own acknowledgement, and a follower sends ACKs.
-    pub fn on_batch_durable(&mut self, batch: BatchId, turn: &mut Turn<'_>) {
+    pub(crate) fn on_batch_durable(&mut self, batch: BatchId, turn: &mut Turn<'_>) {
         turn.core.disk().record_durable_batch(batch, turn.now);
         self.stalls.on_batch_durable();
         self.handle(turn, |member, cx| on_durable(&mut member.role, &member.ensemble.tuning, cx));
@@ -121,7 +121,7 @@ impl Member {
     }
 
     /// Runs the periodic work, and ends the turn.
-    pub fn on_tick(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_>) {
         turn.core.sessions.clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.ensemble.voting.tick_election_links(cx));
         self.handle(turn, Member::tick_election);
@@ -180,13 +180,13 @@ impl Member {
     }
 
     /// The state that [`Effects::reload`] asked for has been read.
-    pub fn on_reloaded(&mut self, reloaded: ReloadResult, turn: &mut Turn<'_>) {
+    pub(crate) fn on_reloaded(&mut self, reloaded: ReloadResult, turn: &mut Turn<'_>) {
         self.handle(turn, |member, cx| member.reload(reloaded, cx));
         self.handle(turn, Member::seek_leader_when_disk_idle);
     }
 
     /// The driver has finished a [`RewindOrder`](crate::replica::RewindOrder), which truncates the journal.
-    pub fn on_rewound(&mut self, outcome: Rewound, turn: &mut Turn<'_>) {
+    pub(crate) fn on_rewound(&mut self, outcome: Rewound, turn: &mut Turn<'_>) {
         turn.core.on_rewound(outcome, turn.out);
         self.handle(turn, |member, cx| {
             if let Some(mut handler) = member.follow_handler() {
@@ -197,12 +197,12 @@ impl Member {
     }
 
     /// Handles a measurement of disk space, or a write that failed for lack of space.
-    pub fn on_room(&mut self, event: RoomNews, turn: &mut Turn<'_>) {
+    pub(crate) fn on_room(&mut self, event: RoomNews, turn: &mut Turn<'_>) {
         self.handle(turn, |member, cx| member.on_space_event(event, cx));
     }
 
     /// The operator wants another leader; see [`Replica::hand_over`](crate::replica::Replica::hand_over).
-    pub fn on_hand_over(
+    pub(crate) fn on_hand_over(
         &mut self,
         successor: Option<ServerId>,
         turn: &mut Turn<'_>,
@@ -213,23 +213,29 @@ impl Member {
     }
 
     /// See [`Replica::rejoin`](crate::replica::Replica::rejoin).
-    pub fn on_rejoin(&mut self, turn: &mut Turn<'_>) -> Option<MissingWrites> {
+    pub(crate) fn on_rejoin(&mut self, turn: &mut Turn<'_>) -> Option<MissingWrites> {
         self.handle(turn, Member::release_missing_writes)
     }
 
     /// See [`Replica::end_session`](crate::replica::Replica::end_session).
-    pub fn on_end_session(&mut self, session: SessionId, by: &AuthIds, end_at: EndAt, turn: &mut Turn<'_>) -> Ending {
+    pub(crate) fn on_end_session(
+        &mut self,
+        session: SessionId,
+        by: &AuthIds,
+        end_at: EndAt,
+        turn: &mut Turn<'_>,
+    ) -> Ending {
         self.handle(turn, |member, cx| member.end_session(session, by, end_at, cx))
     }
 
     /// Takes the next step of an orderly stop. Returns whether the server may stop now; see
     /// [`Replica::leave`](crate::replica::Replica::leave).
-    pub fn on_shutdown(&mut self, turn: &mut Turn<'_>) -> bool {
+    pub(crate) fn on_shutdown(&mut self, turn: &mut Turn<'_>) -> bool {
         self.handle(turn, Member::continue_shutdown)
     }
 
     /// Handles a result from the thread that reads the journal for learners.
-    pub fn on_stretch(&mut self, event: StretchNews, turn: &mut Turn<'_>) {
+    pub(crate) fn on_stretch(&mut self, event: StretchNews, turn: &mut Turn<'_>) {
         self.handle(turn, |member, cx| {
             if let Some(mut handler) = member.sync_handler() {
                 handler.on_stretch(event, cx);
@@ -241,7 +247,7 @@ impl Member {
     ///
     /// With `ringkeeper.earlyCommit`, a follower also commits the proposals that both it and the leader have on disk,
     /// if the two are a quorum (`commit_early`).
-    pub fn on_turn_end(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn on_turn_end(&mut self, turn: &mut Turn<'_>) {
         if !self.clients.queued.is_empty() && !self.lacks_leader(turn.now.mono) {
             // Requests were queued while the leader was silent or paused, but the same leader continues.
             let closed_before_wait = BTreeSet::new();
@@ -467,18 +473,24 @@ mod test_access {
 
     impl Member {
         /// Ends the election with this result.
-        pub fn elect(&mut self, leader: ServerId, turn: &mut Turn<'_>) {
+        pub(crate) fn elect(&mut self, leader: ServerId, turn: &mut Turn<'_>) {
             self.handle(turn, |member, cx| member.ensemble.voting.elect(leader, cx));
         }
 
         /// Asks the leader to open a session with this id.
-        pub fn request_session(&mut self, session: SessionId, timeout_ms: i32, client: Origin, turn: &mut Turn<'_>) {
+        pub(crate) fn request_session(
+            &mut self,
+            session: SessionId,
+            timeout_ms: i32,
+            client: Origin,
+            turn: &mut Turn<'_>,
+        ) {
             self.handle(turn, |member, cx| {
                 member.follow_handler().unwrap().send(create_session_request(session, timeout_ms, client), cx);
             });
         }
 
-        pub fn is_looking(&self) -> bool {
+        pub(crate) fn is_looking(&self) -> bool {
             matches!(self.role, Role::Looking)
         }
     }

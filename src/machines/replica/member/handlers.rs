@@ -14,14 +14,14 @@ use super::learner::following::Following;
 use super::role::Master;
 
 /// Orders requests on an established leader: `write_path.rs`, `leader/sessions.rs`, `reconfig/request.rs`.
-pub struct LeadHandler<'a> {
+pub(super) struct LeadHandler<'a> {
     pub leader: &'a mut Leader,
     pub ensemble: &'a mut Ensemble,
     pub clients: &'a mut Clients,
 }
 
 /// Forwards a learner's requests, and applies what its leader sends: `write_path.rs`, and most of `learner/`.
-pub struct FollowHandler<'a> {
+pub(super) struct FollowHandler<'a> {
     pub following: &'a mut Following,
     pub ensemble: &'a mut Ensemble,
     pub clients: &'a mut Clients,
@@ -29,14 +29,14 @@ pub struct FollowHandler<'a> {
 }
 
 /// Watches a learner's link to its leader: `learner/liveness.rs`.
-pub struct LivenessHandler<'a> {
+pub(super) struct LivenessHandler<'a> {
     pub following: &'a mut Following,
     pub ensemble: &'a mut Ensemble,
     pub false_alarms: &'a mut FalseAlarms,
 }
 
 /// Brings the learners of a leader or observer master up to date: `leader/feeding.rs`.
-pub struct SyncHandler<'a> {
+pub(super) struct SyncHandler<'a> {
     pub master: Master<'a>,
     pub learner_sync: &'a mut LearnerSync,
     pub ensemble: &'a Ensemble,

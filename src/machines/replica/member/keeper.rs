@@ -14,7 +14,7 @@ use crate::admin::KeeperWord;
 
 /// On the leader: finds whether every voter could order Keeper's writes, and hands over to a voter that has sent
 /// `rqld`.
-pub fn tick(leader: &mut Leader, clients: &mut Clients, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
+pub(super) fn tick(leader: &mut Leader, clients: &mut Clients, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
     if !leader.is_established() {
         return;
     }

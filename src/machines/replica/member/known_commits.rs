@@ -16,12 +16,13 @@ use super::role::{Role, RoleExit};
 use crate::replica::core::Core;
 use crate::replica::recovery::CommitsOnDisk;
 
-pub const WRITES_MISSING: &str = "the server has acknowledged writes that the ensemble lacks, and stays out of it";
+pub(super) const WRITES_MISSING: &str =
+    "the server has acknowledged writes that the ensemble lacks, and stays out of it";
 
 /// The pause before a member asks a leader again that may only be slow to apply its commits.
 const LAGGING_LEADER_PAUSE_MS: u64 = 1_000;
 
-pub struct KnownCommits {
+pub(crate) struct KnownCommits {
     /// Everything up to here in this member's lineage is committed. With counter 0 it names no transaction, and another
     /// member may know the same state by a lower zxid.
     through: Zxid,
@@ -52,7 +53,7 @@ enum Standing {
 }
 
 impl KnownCommits {
-    pub fn at_start(CommitsOnDisk { recorded, proven, missing_after }: CommitsOnDisk) -> KnownCommits {
+    pub(crate) fn at_start(CommitsOnDisk { recorded, proven, missing_after }: CommitsOnDisk) -> KnownCommits {
         let through = recorded.map_or(proven, |recorded| recorded.max(proven));
         let missing = missing_after.filter(|after| *after < through && mark("a member stays out after a restart"));
         let standing = missing.map_or(Standing::Agreed, |after| {
@@ -64,7 +65,7 @@ impl KnownCommits {
     }
 
     /// The values of `committed` and `missing_after` for the progress files.
-    pub fn to_record(&self) -> (Option<Zxid>, Option<Zxid>) {
+    pub(crate) fn to_record(&self) -> (Option<Zxid>, Option<Zxid>) {
         let missing = match self.standing {
             Standing::StaysOut(missing) => Some(missing),
             Standing::Released { stayed_out_for, .. } => stayed_out_for,
@@ -74,40 +75,40 @@ impl KnownCommits {
     }
 
     /// The writes that wait for the operator's decision.
-    pub fn missing(&self) -> Option<MissingWrites> {
+    pub(crate) fn missing(&self) -> Option<MissingWrites> {
         match self.standing {
             Standing::Contested(missing) | Standing::StaysOut(missing) => Some(missing),
             Standing::Agreed | Standing::LeaderLags(_) | Standing::Released { .. } => None,
         }
     }
 
-    pub fn stays_out(&self) -> bool {
+    pub(crate) fn stays_out(&self) -> bool {
         matches!(self.standing, Standing::StaysOut(_))
     }
 
-    pub fn is_released(&self) -> bool {
+    pub(crate) fn is_released(&self) -> bool {
         matches!(self.standing, Standing::Released { .. })
     }
 
     /// The zxid up to which a snapshot is compared with this member's tree. Dropping later proposals is normal, and no
     /// reason to keep the old files.
-    pub fn compared_through(&self, core: &Core) -> Zxid {
+    pub(crate) fn compared_through(&self, core: &Core) -> Zxid {
         if self.is_tracked { self.through.min(core.zxids.proposed) } else { core.zxids.proposed }
     }
 
-    pub fn on_epoch_begun(&mut self) {
+    pub(crate) fn on_epoch_begun(&mut self) {
         (self.standing, self.old_epoch_since) = (Standing::Agreed, None);
     }
 
     /// The state in memory is now a leader's snapshot, or is again the state on the disk.
-    pub fn set_has_snapshot(&mut self, is_snapshot: bool) {
+    pub(crate) fn set_has_snapshot(&mut self, is_snapshot: bool) {
         if let Standing::Released { has_snapshot, .. } = &mut self.standing {
             *has_snapshot = is_snapshot;
         }
     }
 
     /// The state in memory has replaced the data on the disk.
-    pub fn on_replacement_durable(&mut self) {
+    pub(crate) fn on_replacement_durable(&mut self) {
         if let Standing::Released { has_snapshot: true, .. } = self.standing {
             *self = KnownCommits::at_start(CommitsOnDisk::default());
         }
@@ -169,7 +170,7 @@ impl FollowHandler<'_> {
     /// Call when the learner has left its leader. A leader whose epoch is below that of a commit never gets as far as
     /// TRUNC or SNAP. ringkeeper's leader soon moves to a higher epoch for a voter, and a deposed leader gives up within
     /// `syncLimit`. Any other such leader lacks the commit.
-    pub fn check_leaders_epoch(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(super) fn check_leaders_epoch(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let (commits, epoch, now) = (&mut self.ensemble.commits, self.following.epoch(), cx.now.mono);
         // The epoch is negative until LEADERINFO.
         if !(Epoch::ZERO..Epoch::of(commits.through)).contains(&epoch) || commits.through.counter() == 0 {
@@ -191,7 +192,7 @@ impl FollowHandler<'_> {
     }
 
     /// Checks the zxid of a TRUNC, before anything is truncated.
-    pub fn check_truncation(&mut self, to: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(super) fn check_truncation(&mut self, to: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         if self.ensemble.commits.is_released() && mark("a released member does not truncate") {
             // A truncation would change the files in place. Only a snapshot leaves them whole.
             self.ensemble.connector.ask_for_snapshot();
@@ -203,7 +204,7 @@ impl FollowHandler<'_> {
 
     /// Checks the zxid at which the leader's data is to take over, by TRUNC or SNAP. A restore and `recover` pass,
     /// because they continue above every zxid of the data that they discard.
-    pub fn check_leaders_zxid(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(super) fn check_leaders_zxid(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let (commits, now) = (&mut self.ensemble.commits, cx.now.mono);
         let through = commits.through;
         let is_behind = zxid < through && through.counter() > 0 && !commits.is_released();
@@ -231,7 +232,12 @@ impl FollowHandler<'_> {
 
     /// Compares a snapshot with the tree that it is to replace. Returns whether the snapshot contradicts that tree for
     /// a reason that may be harmless, such as a restore. `current` is this member's currentEpoch.
-    pub fn check_snapshot(&mut self, loaded: &Loaded, current: Epoch, cx: &mut Context<'_>) -> Result<bool, RoleExit> {
+    pub(super) fn check_snapshot(
+        &mut self,
+        loaded: &Loaded,
+        current: Epoch,
+        cx: &mut Context<'_>,
+    ) -> Result<bool, RoleExit> {
         let (core, commits, voting) = (&*cx.core, &self.ensemble.commits, &self.ensemble.voting);
         let through = commits.compared_through(core);
         let Some(differing) = loaded.tree.contradicts(&core.tree, through, through < core.zxids.proposed) else {

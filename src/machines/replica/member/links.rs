@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use ringkeeper_wire::base::{Instant, LinkId, WallMs};
 
-pub enum LinkKind {
+pub(crate) enum LinkKind {
     Election,
     /// To a learner of this server.
     Learner,
@@ -26,7 +26,7 @@ pub enum LinkKind {
 const EARLY_BYTES_MAX: usize = 4096;
 
 #[derive(Default)]
-pub struct Links {
+pub(crate) struct Links {
     /// The open links and the connection attempts. `Learner`, `Leader` and `PortCheck` links exist only while this
     /// member leads or follows.
     kinds: BTreeMap<LinkId, LinkKind>,
@@ -35,30 +35,30 @@ pub struct Links {
 }
 
 impl Links {
-    pub fn get(&self, link: LinkId) -> Option<&LinkKind> {
+    pub(crate) fn get(&self, link: LinkId) -> Option<&LinkKind> {
         self.kinds.get(&link)
     }
 
-    pub fn set(&mut self, link: LinkId, kind: LinkKind) {
+    pub(crate) fn set(&mut self, link: LinkId, kind: LinkKind) {
         self.kinds.insert(link, kind);
     }
 
     /// Records a new link, and forgets those that have ended.
-    pub fn record_inbound(&mut self, link: LinkId, from: SocketAddr, when: WallMs) {
+    pub(crate) fn record_inbound(&mut self, link: LinkId, from: SocketAddr, when: WallMs) {
         self.inbound_peers.retain(|link, _| self.kinds.contains_key(link));
         self.inbound_peers.insert(link, (from, when));
     }
 
-    pub fn inbound_peer(&self, link: LinkId) -> Option<(SocketAddr, WallMs)> {
+    pub(crate) fn inbound_peer(&self, link: LinkId) -> Option<(SocketAddr, WallMs)> {
         self.inbound_peers.get(&link).copied()
     }
 
-    pub fn remove(&mut self, link: LinkId) -> Option<LinkKind> {
+    pub(crate) fn remove(&mut self, link: LinkId) -> Option<LinkKind> {
         self.kinds.remove(&link)
     }
 
     /// Adds an early link. If there are too many, returns the link to close.
-    pub fn add_early(&mut self, link: LinkId, from: IpAddr, since: Instant) -> Option<LinkId> {
+    pub(crate) fn add_early(&mut self, link: LinkId, from: IpAddr, since: Instant) -> Option<LinkId> {
         let early = self.kinds.iter().filter_map(|(link, it)| match it {
             LinkKind::Early { from, .. } => Some((*link, *from)),
             _ => None,
@@ -69,24 +69,24 @@ impl Links {
     }
 
     /// False if an early learner has sent more than it may.
-    pub fn buffer_early(&mut self, link: LinkId, bytes: &[u8]) -> bool {
+    pub(crate) fn buffer_early(&mut self, link: LinkId, bytes: &[u8]) -> bool {
         let Some(LinkKind::Early { received, .. }) = self.kinds.get_mut(&link) else { return true };
         received.extend_from_slice(bytes);
         received.len() <= EARLY_BYTES_MAX
     }
 
     /// Learners that came before the election was over.
-    pub fn early_learner_links(&self) -> Vec<LinkId> {
+    pub(crate) fn early_learner_links(&self) -> Vec<LinkId> {
         self.matching(|it| matches!(it, LinkKind::Early { .. }))
     }
 
     /// The early learners that have waited for longer than `limit_ms`.
-    pub fn overdue_early_links(&self, limit_ms: u64, now: Instant) -> Vec<LinkId> {
+    pub(crate) fn overdue_early_links(&self, limit_ms: u64, now: Instant) -> Vec<LinkId> {
         self.matching(|it| matches!(it, LinkKind::Early { since, .. } if now.millis_since(*since) > limit_ms))
     }
 
     /// The links that end with the present role.
-    pub fn of_role(&self) -> Vec<LinkId> {
+    pub(crate) fn of_role(&self) -> Vec<LinkId> {
         self.matching(|it| matches!(it, LinkKind::Learner | LinkKind::Leader | LinkKind::PortCheck))
     }
 

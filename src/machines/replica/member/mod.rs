@@ -65,7 +65,7 @@ use self::election::stalls::DiskStalls;
 use self::ensemble::{Ensemble, Tuning};
 use self::epoch_change::plan::EpochChange;
 use self::epoch_change::priority::Priority;
-pub use self::events::Turn;
+pub(super) use self::events::Turn;
 use self::leader::dial_checks::PortChecks;
 use self::leader::learner_sync::LearnerSync;
 use self::links::Links;
@@ -76,7 +76,7 @@ use crate::replica::recovery::{CheckedEpochs, CommitsOnDisk};
 use crate::replica::{EnsembleSettings, PeerEffect, ReplicaSettings};
 
 /// The part of a replica that deals with the other servers. All fields but `role` outlive role changes.
-pub struct Member {
+pub(super) struct Member {
     /// The current role and its Zab state. Every change of role passes through `AwaitingDisk`.
     pub(super) role: Role,
     /// The settings, the lists of servers and the election.
@@ -110,7 +110,7 @@ impl Member {
     /// logged transactions, for learners that lack them.
     ///
     /// `prepared` is the data's zxid if `backup restore --data-dir` wrote the data, and nothing was logged since.
-    pub fn start(
+    pub(super) fn start(
         settings: EnsembleSettings,
         (epochs, commits): (CheckedEpochs, CommitsOnDisk),
         recent: Vec<(Zxid, Bytes)>,
@@ -153,7 +153,7 @@ impl Member {
     }
 
     /// Applies the settings that Apache does not have. Call once, before any event.
-    pub fn tune(&mut self, settings: &ReplicaSettings) {
+    pub(super) fn tune(&mut self, settings: &ReplicaSettings) {
         self.ensemble.tuning = Tuning {
             hold_ms: settings.election_hold_ms,
             apache_limits: settings.apache_limits,
@@ -167,12 +167,12 @@ impl Member {
 
     /// Limits the committed transactions that are kept in memory for learners. They may fill at most half of a
     /// learner's queue.
-    pub fn limit_committed_log(&mut self, bytes: u64) {
+    pub(super) fn limit_committed_log(&mut self, bytes: u64) {
         self.learner_sync.limit_bytes(bytes.min(self.ensemble.tuning.backlog_bytes_max as u64 / 2));
     }
 
     /// `stored`: the ensemble's identity as this server has stored it. `fresh`: the id to propose if no voter has one.
-    pub fn on_identity(&mut self, stored: Option<Identity>, fresh: EnsembleId) {
+    pub(super) fn on_identity(&mut self, stored: Option<Identity>, fresh: EnsembleId) {
         self.ensemble.voting.credentials.set_fresh_id(fresh);
         if let Some(stored) = stored {
             self.ensemble.voting.set_identity(stored, self.role.learners());

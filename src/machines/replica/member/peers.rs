@@ -13,7 +13,7 @@ use crate::replica::core::Core;
 impl Ensemble {
     /// The ability of this learner's leader. Until the link has shown the ability, it is inferred from votes and
     /// earlier links.
-    pub fn leader_ability(&self, learner: &Learner) -> Ability {
+    pub(crate) fn leader_ability(&self, learner: &Learner) -> Ability {
         match learner.leader_ability() {
             Ability::Unknown if self.voting.votes_like_apache(learner.leader()) => Ability::PlainZab,
             Ability::Unknown => match self.peers.of(learner.leader()) {
@@ -25,7 +25,7 @@ impl Ensemble {
     }
 
     /// Whether a learner's requests end at an Apache leader, directly or through an observer master.
-    pub fn forwards_to_apache(&self, learner: &Learner) -> bool {
+    pub(crate) fn forwards_to_apache(&self, learner: &Learner) -> bool {
         let leader = self.voting.leader();
         // `learner.leader()` is the other end of the link, which may be an observer master. The real leader can then be
         // judged only by its vote. But a ringkeeper server that has no identity yet votes like Apache too. So also
@@ -47,7 +47,7 @@ impl Ensemble {
     }
 
     /// Updates `peers` from the leader's links. Called at each tick, and before a long write is ordered.
-    pub fn review_peers(&mut self, leader: &mut Leader, core: &mut Core) {
+    pub(crate) fn review_peers(&mut self, leader: &mut Leader, core: &mut Core) {
         self.peers.clone_from(leader.review_peers());
         self.limit_record_length(leader, core);
     }

@@ -29,7 +29,7 @@ impl Member {
         }
     }
 
-    pub fn report(&self, kind: SurveyKind, core: &Core, now: Now) -> ReplicaReport {
+    pub(crate) fn report(&self, kind: SurveyKind, core: &Core, now: Now) -> ReplicaReport {
         let lists_local = kind == SurveyKind::Dump && self.ensemble.settings.local_sessions;
         let report = core.report(kind, now);
         ReplicaReport {
@@ -46,7 +46,7 @@ impl Member {
 
     /// The service to report to operators and probes. A member without a leader reports none, even if it keeps its
     /// clients.
-    pub fn reported_service(&self) -> Service {
+    pub(crate) fn reported_service(&self) -> Service {
         let awaits_election = self.clients.hold.is_some() && !self.epoch_change.is_planned();
         if awaits_election || self.role.suspects_leader() { Service::Nobody } else { self.clients.service() }
     }
@@ -124,7 +124,7 @@ impl Member {
     }
 
     /// Resets the learners' traffic counters if `kind` asks for that.
-    pub fn apply_survey(&mut self, kind: SurveyKind) {
+    pub(crate) fn apply_survey(&mut self, kind: SurveyKind) {
         if kind == (SurveyKind::Observers { reset: true })
             && let Some(learners) = self.role.learners()
         {

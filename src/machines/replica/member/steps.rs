@@ -12,7 +12,7 @@ use ringkeeper_zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, 
 
 /// An effect of a protocol machine that has not been carried out yet.
 #[derive(Debug)]
-pub enum Step {
+pub(crate) enum Step {
     /// From the connections between election ports.
     Mesh(MeshEffect),
     Election(ElectionEffect),
@@ -45,14 +45,14 @@ impl Step {
 }
 
 /// A step of a role that is carried out even though the role has ended.
-pub enum LastStep {
+pub(crate) enum LastStep {
     SendToLearner { link: LinkId, bytes: Bytes },
     SendToLeader { bytes: Bytes },
     Commit { zxid: Zxid, record: Bytes },
 }
 
 /// Keeps the empty step queue between two events. Has `None` while an event is handled.
-pub struct IdleSteps(pub Option<Box<Steps>>);
+pub(super) struct IdleSteps(pub Option<Box<Steps>>);
 
 impl Default for IdleSteps {
     fn default() -> IdleSteps {
@@ -69,7 +69,7 @@ const REQUEST_BYTES_MAX: usize = 32 << 10;
 
 /// First in, first out: a step that follows from another one comes after everything that was queued before it.
 #[derive(Default)]
-pub struct Steps {
+pub(crate) struct Steps {
     /// Empty between events.
     queue: VecDeque<Step>,
     /// The number of upcoming steps whose znodes have been prefetched. Only a hint.
@@ -86,13 +86,13 @@ pub struct Steps {
 
 impl Steps {
     /// Calls the leader's machine, and queues its effects. The next four do the same for the other machines.
-    pub fn leader<R>(&mut self, call: impl FnOnce(&mut Vec<LeaderEffect>) -> R) -> R {
+    pub(crate) fn leader<R>(&mut self, call: impl FnOnce(&mut Vec<LeaderEffect>) -> R) -> R {
         let result = call(&mut self.leader_effects);
         self.queue.extend(self.leader_effects.drain(..).map(Step::Leader));
         result
     }
 
-    pub fn learner<R>(&mut self, call: impl FnOnce(&mut Vec<LearnerEffect>) -> R) -> R {
+    pub(crate) fn learner<R>(&mut self, call: impl FnOnce(&mut Vec<LearnerEffect>) -> R) -> R {
         let result = call(&mut self.learner_effects);
         if !self.learner_effects.is_empty() {
             // Requests that were forwarded earlier must reach the leader before this effect's packets.
@@ -104,7 +104,7 @@ impl Steps {
 
     /// Forwards a request to the leader, before all later effects of the learner and at the latest when the turn ends.
     #[inline]
-    pub fn forward(&mut self, request: &Forwarded, ids: &[Id]) {
+    pub(crate) fn forward(&mut self, request: &Forwarded, ids: &[Id]) {
         debug_assert!(self.requests.len() < REQUEST_BYTES_MAX, "a full buffer is sent at once");
         if self.requests.is_empty() {
             self.requests.reserve(2 * self.last_request_bytes.min(REQUEST_BYTES_MAX));
@@ -116,7 +116,7 @@ impl Steps {
     }
 
     /// Queues a step that sends the collected requests to the leader.
-    pub fn send_requests(&mut self) {
+    pub(crate) fn send_requests(&mut self) {
         if !self.requests.is_empty() {
             self.last_request_bytes = self.requests.len();
             let bytes = std::mem::take(&mut self.requests).into();
@@ -124,15 +124,15 @@ impl Steps {
         }
     }
 
-    pub fn master<R>(&mut self, call: impl FnOnce(&mut Vec<MasterEffect>) -> R) -> R {
+    pub(crate) fn master<R>(&mut self, call: impl FnOnce(&mut Vec<MasterEffect>) -> R) -> R {
         self.collect(call, Step::Master)
     }
 
-    pub fn mesh<R>(&mut self, call: impl FnOnce(&mut Vec<MeshEffect>) -> R) -> R {
+    pub(crate) fn mesh<R>(&mut self, call: impl FnOnce(&mut Vec<MeshEffect>) -> R) -> R {
         self.collect(call, Step::Mesh)
     }
 
-    pub fn election<R>(&mut self, call: impl FnOnce(&mut Vec<ElectionEffect>) -> R) -> R {
+    pub(crate) fn election<R>(&mut self, call: impl FnOnce(&mut Vec<ElectionEffect>) -> R) -> R {
         self.collect(call, Step::Election)
     }
 
@@ -143,13 +143,13 @@ impl Steps {
         result
     }
 
-    pub fn count_acks(&mut self) {
+    pub(crate) fn count_acks(&mut self) {
         self.queue.push_back(Step::CountAcks);
     }
 
     /// Removes the steps of the role that is ending. Returns its sends and commits, oldest first, which must still be
     /// carried out.
-    pub fn end_role(&mut self) -> impl Iterator<Item = LastStep> + use<> {
+    pub(crate) fn end_role(&mut self) -> impl Iterator<Item = LastStep> + use<> {
         self.send_requests();
         let (of_role, others): (VecDeque<Step>, _) = self.queue.drain(..).partition(Step::is_of_role);
         self.queue = others;
@@ -163,19 +163,19 @@ impl Steps {
     }
 
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     /// Whether a commit is among the steps.
-    pub fn has_commits(&self) -> bool {
+    pub(crate) fn has_commits(&self) -> bool {
         self.queue.iter().any(|step| matches!(step, Step::Leader(LeaderEffect::Commit { .. })))
     }
 
     /// Takes the next step if it is a learner's commit. Commits often come in a row, and the caller handles them in one
     /// loop.
     #[inline]
-    pub fn pop_learners_commit(&mut self) -> Option<Zxid> {
+    pub(crate) fn pop_learners_commit(&mut self) -> Option<Zxid> {
         let &Step::Learner(LearnerEffect::Commit { zxid }) = self.queue.front()? else { return None };
         self.forget_front();
         Some(zxid)
@@ -183,7 +183,7 @@ impl Steps {
 
     /// The same for a leader's commit.
     #[inline]
-    pub fn pop_leaders_commit(&mut self) -> Option<(Zxid, Bytes)> {
+    pub(crate) fn pop_leaders_commit(&mut self) -> Option<(Zxid, Bytes)> {
         let Step::Leader(LeaderEffect::Commit { zxid, record }) = self.queue.front_mut()? else { return None };
         let commit = (*zxid, std::mem::take(record));
         self.forget_front();
@@ -199,7 +199,7 @@ impl Steps {
 
     /// Takes the next step. If the queue is long, first prefetches the znodes that the upcoming steps will look up.
     #[inline]
-    pub fn pop(&mut self, tree: &Tree) -> Option<Step> {
+    pub(crate) fn pop(&mut self, tree: &Tree) -> Option<Step> {
         if self.prefetched == 0 && self.queue.len() >= PREFETCH_STEPS_MIN {
             self.prefetched = self.queue.len().min(PREFETCHED);
             tree.prefetch(self.queue.range(..self.prefetched).filter_map(Step::path));

@@ -56,7 +56,7 @@ impl Member {
 
 impl Ensemble {
     /// Decides whether TTL znodes may be created. Call before a learner gets data, and before the first write.
-    pub fn review_ttl_creates(&self, leader: &Leader, core: &mut Core) {
+    pub(crate) fn review_ttl_creates(&self, leader: &Leader, core: &mut Core) {
         let doubtful =
             if self.tuning.apache_keeps_ttl_znodes { None } else { self.possible_apache(leader, &core.tree) };
         core.possible_apache = doubtful.filter(|_| mark("no TTL znode is created beside Apache"));

@@ -125,7 +125,7 @@ impl FollowHandler<'_> {
 
 impl LeadHandler<'_> {
     /// (3) A request of a learner's client, in the order in which the learner has sent it.
-    pub fn on_forwarded(&mut self, link: LinkId, request: Forwarded, ids: AuthIds, cx: &mut Context<'_>) {
+    pub(super) fn on_forwarded(&mut self, link: LinkId, request: Forwarded, ids: AuthIds, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
         let now = cx.now;
         let operators_wish = asked_by_operator(&request, &ids);
@@ -255,7 +255,7 @@ impl LeadHandler<'_> {
 
 impl Master<'_> {
     /// (5) Sends the followers everything that was ordered in this turn. An observer master proposes nothing.
-    pub fn send_proposals(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn send_proposals(&mut self, cx: &mut Context<'_>) {
         // The author of each transaction must arrive before its proposal.
         writers::send_authors(self.learners(), cx);
         let Master::Leader(leader) = self else { return };
@@ -279,7 +279,7 @@ impl FollowHandler<'_> {
     ///
     /// Between SNAP and NEWLEADER, the state exists only in memory (`Unwritten`), and nothing is logged. The snapshot
     /// that is written at NEWLEADER includes those transactions.
-    pub fn on_proposal(
+    pub(super) fn on_proposal(
         &mut self,
         zxid: Zxid,
         record: Bytes,
@@ -363,7 +363,7 @@ impl FollowHandler<'_> {
 }
 
 /// (7) Acknowledges the durable proposals, unless the data on disk is about to be replaced.
-pub fn on_durable(role: &mut Role, tuning: &Tuning, cx: &mut Context<'_>) {
+pub(super) fn on_durable(role: &mut Role, tuning: &Tuning, cx: &mut Context<'_>) {
     if let Some(durable) = cx.core.storage.durable() {
         match role {
             Role::Leading(leader) => cx.steps.leader(|out| {
@@ -383,13 +383,13 @@ pub fn on_durable(role: &mut Role, tuning: &Tuning, cx: &mut Context<'_>) {
 }
 
 /// (8) Commits what a quorum has acknowledged. Called after the leader has read a learner's packets.
-pub fn count_acks(leader: &mut Leader, clients: &mut Clients, cx: &mut Context<'_>) {
+pub(super) fn count_acks(leader: &mut Leader, clients: &mut Clients, cx: &mut Context<'_>) {
     clients.renew_lease_as_leader(leader, cx);
     cx.steps.leader(|out| leader.commit(out));
 }
 
 /// (8) A quorum has everything up to `zxid` on disk: it is committed.
-pub fn commit_on_leader(zxid: Zxid, record: Bytes, learner_sync: &mut LearnerSync, core: &mut Core) {
+pub(super) fn commit_on_leader(zxid: Zxid, record: Bytes, learner_sync: &mut LearnerSync, core: &mut Core) {
     core.telemetry.metrics.count(Counter::CommitCount);
     core.zxids.committed = zxid;
     learner_sync.push_committed(zxid, record);
@@ -398,7 +398,7 @@ pub fn commit_on_leader(zxid: Zxid, record: Bytes, learner_sync: &mut LearnerSyn
 impl FollowHandler<'_> {
     /// (9) At the end of a turn, a follower commits the proposals that both it and the leader have on disk (rule C2).
     #[inline]
-    pub fn commit_early(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(super) fn commit_early(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         while let Some(zxid) = self.learner_sync.first_uncommitted()
             && zxid <= self.following.learner.quorum_point()
             && self.following.awaits_commit(zxid)
@@ -412,7 +412,7 @@ impl FollowHandler<'_> {
 
     /// (9) The leader's COMMIT of `first`, and those that directly follow it.
     #[inline]
-    pub fn on_commit_packets(&mut self, first: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(super) fn on_commit_packets(&mut self, first: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let mut next = Some(first);
         while let Some(zxid) = next {
             cx.core.telemetry.metrics.count(Counter::LearnerCommitReceivedCount);
@@ -425,7 +425,7 @@ impl FollowHandler<'_> {
 
     /// (9) `zxid` is committed.
     #[inline(always)]
-    pub fn on_commit(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(super) fn on_commit(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         // If this commit activates a new list of servers, `designated` is the leader under that list.
         let designated = self.following.take_designated();
         if !self.following.advance_committed(zxid) {

@@ -12,7 +12,7 @@ use super::learner::following::Following;
 
 /// Requests the notes after a lease was granted. A lease without `Terms` comes from Apache or an old release, which
 /// have no notes.
-pub fn subscribe_to_authors(learner: &mut Learner, cx: &mut Context<'_>) {
+pub(super) fn subscribe_to_authors(learner: &mut Learner, cx: &mut Context<'_>) {
     // `OwnClients` means that no notes have arrived from the leader yet.
     if cx.core.writers.source() == Source::OwnClients && learner.terms().is_some() {
         cx.steps.learner(|out| learner.ask_for_writer_notes(out));
@@ -21,7 +21,7 @@ pub fn subscribe_to_authors(learner: &mut Learner, cx: &mut Context<'_>) {
 
 /// Stores the notes just received from the leader. Call before applying the proposals received with them.
 #[inline]
-pub fn receive_authors(following: &mut Following, cx: &mut Context<'_>) {
+pub(super) fn receive_authors(following: &mut Following, cx: &mut Context<'_>) {
     let Some(records) = following.learner.take_writer_notes() else { return };
     cx.core.writers.on_told(&records, cx.core.zxids.proposed);
     if let Some(master) = following.master() {
@@ -32,14 +32,14 @@ pub fn receive_authors(following: &mut Following, cx: &mut Context<'_>) {
 /// Sends the new notes. Call before sending proposals: when a proposal arrives, a learner assumes that it already has
 /// any note for that proposal.
 #[inline]
-pub fn send_authors(learners: &mut Learners, cx: &mut Context<'_>) {
+pub(super) fn send_authors(learners: &mut Learners, cx: &mut Context<'_>) {
     if let Some(records) = cx.core.writers.take_unsent() {
         cx.steps.master(|out| learners.send_writer_notes(&records, out));
     }
 }
 
 /// Sends the notes so far to the learners that have newly asked for them.
-pub fn send_authors_to_new_subscribers(learners: &mut Learners, cx: &mut Context<'_>) {
+pub(super) fn send_authors_to_new_subscribers(learners: &mut Learners, cx: &mut Context<'_>) {
     if learners.are_writer_notes_asked() {
         send_authors(learners, cx);
         let so_far = cx.core.writers.share(cx.core.zxids.proposed);

@@ -18,7 +18,7 @@ use super::role::{Role, RoleExit};
 /// so a mismatch of such a tree does not suggest that the leader's digest is wrong. For any other tree, `exists` is
 /// false.
 #[derive(Default)]
-pub struct UnconfirmedCopy {
+pub(crate) struct UnconfirmedCopy {
     pub exists: bool,
     /// A leader's digest has differed.
     pub is_wrong: bool,
@@ -30,13 +30,13 @@ pub struct UnconfirmedCopy {
 }
 
 impl UnconfirmedCopy {
-    pub fn on_snapshot(&mut self) {
+    pub(crate) fn on_snapshot(&mut self) {
         (self.exists, self.is_wrong) = (true, false);
     }
 
     /// Whether another snapshot from this leader could help. A second snapshot repairs a faulty transfer. If the second
     /// is wrong too, the leader's tree is the cause.
-    pub fn may_improve_under(&self, leader: ServerId) -> bool {
+    pub(crate) fn may_improve_under(&self, leader: ServerId) -> bool {
         !self.exists || self.asked_leader != Some(leader)
     }
 

@@ -10,7 +10,7 @@ use super::{BootMedia, Inventory, JournalProgress};
 
 /// What a member's disk says about commits. Every zxid is at most the last on the disk.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct CommitsOnDisk {
+pub(crate) struct CommitsOnDisk {
     /// The last commit that the previous process has recorded.
     pub recorded: Option<Zxid>,
     /// The last commit that the data itself proves.
@@ -21,7 +21,7 @@ pub struct CommitsOnDisk {
 
 impl CommitsOnDisk {
     /// `before_last_epoch` is the last replayed zxid of an earlier epoch than that of the last zxid.
-    pub fn read(
+    pub(crate) fn read(
         media: &dyn BootMedia,
         progress_files: &[JournalProgress],
         inventory: &Inventory,

@@ -13,11 +13,14 @@ mod proof;
 mod rebuild;
 mod stretch;
 
-pub use commits::CommitsOnDisk;
+pub(super) use commits::CommitsOnDisk;
 pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR, check_epochs};
 pub use lost_quorum::{BackupFacts, NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
-pub use old_purges::{check_old_purge, may_lack_overlap_segment};
-pub use proof::{EpochDamage, JournalProgress, highest_known_epochs, verify_epochs, verify_journal};
+pub use old_purges::check_old_purge;
+pub(super) use old_purges::may_lack_overlap_segment;
+pub(super) use proof::{EpochDamage, highest_known_epochs};
+pub use proof::{JournalProgress, verify_epochs, verify_journal};
 pub use rebuild::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};
-pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder, put_committed};
+pub(super) use stretch::put_committed;
+pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder};

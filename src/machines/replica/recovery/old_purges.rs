@@ -16,7 +16,7 @@ use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION};
 use super::{BootError, BootMedia, Inventory, rebuild};
 
 /// Whether `snapshot` is the only snapshot, and an old release may have purged the segment that overlapped it.
-pub fn may_lack_overlap_segment(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid) -> bool {
+pub(crate) fn may_lack_overlap_segment(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid) -> bool {
     let starts_later = |segment: SegmentId| {
         let mut front = Vec::new();
         // The journal began at segment 1, or at `floor` if the data was replaced. A later start implies a purge.

@@ -14,7 +14,7 @@ const WINDOW_BYTES: usize = 32 << 10;
 const CACHE_LINE_BYTES: usize = 64;
 
 /// One segment's records, some of which have been prefetched.
-pub struct Prefetcher<'a, I: Iterator<Item = &'a [u8]>> {
+pub(super) struct Prefetcher<'a, I: Iterator<Item = &'a [u8]>> {
     bytes: &'a [u8],
     records: Peekable<I>,
     /// The offset in `bytes` up to which records have been prefetched.
@@ -23,12 +23,12 @@ pub struct Prefetcher<'a, I: Iterator<Item = &'a [u8]>> {
 
 impl<'a, I: Iterator<Item = &'a [u8]>> Prefetcher<'a, I> {
     /// `records`: those in `bytes`, in their order.
-    pub fn new(bytes: &'a [u8], records: I) -> Self {
+    pub(super) fn new(bytes: &'a [u8], records: I) -> Self {
         Prefetcher { bytes, records: records.peekable(), prefetched_end: 0 }
     }
 
     /// Call before `record`, a slice of `bytes`, is replayed into `tree`. Prefetches the next window if needed.
-    pub fn advance_to(&mut self, record: &[u8], tree: &Tree) {
+    pub(super) fn advance_to(&mut self, record: &[u8], tree: &Tree) {
         let start = self.bytes.as_ptr().addr();
         let offset = |record: &[u8]| record.as_ptr().addr() - start;
         let record_offset = offset(record);

@@ -141,7 +141,7 @@ pub fn verify_epochs(
 /// The epochs for a member with damaged data: the highest epochs that any file mentions. Only acceptedEpoch is
 /// rewritten. The currentEpoch file stays until a leader has replaced the data, so that a restart detects the damage
 /// again.
-pub fn highest_known_epochs(
+pub(crate) fn highest_known_epochs(
     files: &Epochs,
     recorded: &JournalProgress,
     snapshot_epoch: Epoch,

@@ -75,7 +75,7 @@ const STEP_BYTES: usize = 4 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Encodes a committed transaction as PROPOSAL and COMMIT. Observers get this form too during a DIFF.
-pub fn put_committed(out: &mut Vec<u8>, zxid: Zxid, record: Bytes) {
+pub(crate) fn put_committed(out: &mut Vec<u8>, zxid: Zxid, record: Bytes) {
     Packet::with(PacketKind::Proposal, zxid, record).encode(out);
     Packet::bare(PacketKind::Commit, zxid).encode(out);
 }

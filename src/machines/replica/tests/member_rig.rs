@@ -14,7 +14,7 @@ use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
 use super::*;
 use crate::replica::testing::MemoryDisk;
 
-pub struct Rig {
+pub(super) struct Rig {
     pub replica: Replica,
     pub ms: u64,
     /// The bytes that were sent on each link and not looked at yet.
@@ -40,28 +40,28 @@ pub struct Rig {
 const ELECTION_PORT: u16 = 2;
 
 /// A sample transaction: a createSession whose session id equals the zxid.
-pub fn record(zxid: Zxid) -> Bytes {
+pub(super) fn record(zxid: Zxid) -> Bytes {
     opening(zxid, SessionId(zxid.0))
 }
 
 /// A transaction that opens this session.
-pub fn opening(zxid: Zxid, session: SessionId) -> Bytes {
+pub(super) fn opening(zxid: Zxid, session: SessionId) -> Bytes {
     let header = TxnHeader { session, cxid: Xid(0), zxid, time: WallMs(0) };
     let mut bytes = Vec::new();
     txn::encode(&mut bytes, &header, &Txn::CreateSession { timeout_ms: 10_000 }, None);
     bytes.into()
 }
 
-pub fn is_lease_request(packet: &Packet) -> bool {
+pub(super) fn is_lease_request(packet: &Packet) -> bool {
     packet.data.as_deref().and_then(Terms::of_question).is_some_and(|terms| terms.question() == *packet)
 }
 
-pub fn kinds(packets: &[Packet]) -> Vec<(PacketKind, i64)> {
+pub(super) fn kinds(packets: &[Packet]) -> Vec<(PacketKind, i64)> {
     packets.iter().map(|packet| (packet.kind, packet.zxid.0)).collect()
 }
 
 impl Rig {
-    pub fn new(settings: EnsembleSettings) -> Rig {
+    pub(super) fn new(settings: EnsembleSettings) -> Rig {
         let Booted { replica, effects, .. } = booted(Some(settings), 0);
         let mut rig = Rig {
             replica,
@@ -84,12 +84,12 @@ impl Rig {
     }
 
     /// Delivers one event, and carries out all resulting effects.
-    pub fn turn(&mut self, news: impl FnOnce(&mut Replica, Now, &mut Effects)) {
+    pub(super) fn turn(&mut self, news: impl FnOnce(&mut Replica, Now, &mut Effects)) {
         let mut news = Some(news);
         self.take(&mut |replica, now, out| news.take().expect("told once")(replica, now, out));
     }
 
-    pub fn take(&mut self, news: &mut dyn FnMut(&mut Replica, Now, &mut Effects)) {
+    pub(super) fn take(&mut self, news: &mut dyn FnMut(&mut Replica, Now, &mut Effects)) {
         let now = at(self.ms);
         let mut out = Effects::default();
         news(&mut self.replica, now, &mut out);
@@ -140,38 +140,38 @@ impl Rig {
     }
 
     /// Completes the pending batches, and makes the disk fast again.
-    pub fn land(&mut self) {
+    pub(super) fn land(&mut self) {
         for batch in self.landing.take().unwrap_or_default() {
             self.turn(|replica, now, out| replica.on_disk(DiskNews::Landed(batch), now, out));
         }
     }
 
-    pub fn wait(&mut self, ms: u64) {
+    pub(super) fn wait(&mut self, ms: u64) {
         self.ms += ms;
         self.turn(|replica, now, out| replica.on_tick(now, out));
     }
 
     /// The election is decided as soon as the member takes part in it.
-    pub fn elect(&mut self, leader: i64) {
+    pub(super) fn elect(&mut self, leader: i64) {
         self.turn(|replica, now, out| replica.on_tick(now, out));
         self.turn(|replica, now, out| replica.on_decided(ServerId(leader), now, out));
     }
 
-    pub fn receive(&mut self, link: LinkId, packet: &Packet) {
+    pub(super) fn receive(&mut self, link: LinkId, packet: &Packet) {
         self.receive_bytes(link, &packet.to_bytes());
     }
 
-    pub fn receive_bytes(&mut self, link: LinkId, bytes: &[u8]) {
+    pub(super) fn receive_bytes(&mut self, link: LinkId, bytes: &[u8]) {
         self.turn(|replica, now, out| replica.on_peer(PeerNews::Bytes { link, bytes }, now, out));
     }
 
     /// Like [`Rig::sent`], but returns the raw bytes.
-    pub fn sent_raw(&mut self, link: LinkId) -> Vec<u8> {
+    pub(super) fn sent_raw(&mut self, link: LinkId) -> Vec<u8> {
         self.sent.remove(&link).unwrap_or_default()
     }
 
     /// The packets that were sent on a link since the last call. Requests for a lease are only counted.
-    pub fn sent(&mut self, link: LinkId) -> Vec<Packet> {
+    pub(super) fn sent(&mut self, link: LinkId) -> Vec<Packet> {
         let bytes = self.sent.remove(&link).unwrap_or_default();
         let (mut packets, mut rest) = (Vec::new(), &bytes[..]);
         while !rest.is_empty() {
@@ -187,18 +187,18 @@ impl Rig {
     }
 
     /// Connects the link that was dialled last.
-    pub fn connected(&mut self) -> LinkId {
+    pub(super) fn connected(&mut self) -> LinkId {
         let link = self.dials.last().expect("a dial").0;
         self.turn(|replica, now, out| replica.on_peer(PeerNews::Connected { link }, now, out));
         link
     }
 
-    pub fn lost(&mut self, link: LinkId) {
+    pub(super) fn lost(&mut self, link: LinkId) {
         self.turn(|replica, now, out| replica.on_peer(PeerNews::Closed { link }, now, out));
     }
 
     /// Simulates an inbound connection to `port`.
-    pub fn accepted(&mut self, port: PeerPort) -> LinkId {
+    pub(super) fn accepted(&mut self, port: PeerPort) -> LinkId {
         let link = LinkId(self.accepted);
         self.accepted += 2;
         let from = "127.0.0.1:9".parse().unwrap();
@@ -207,7 +207,7 @@ impl Rig {
     }
 
     /// Plays the leader from the member's connection up to ACKEPOCH. Returns the link and the ACKEPOCH packet.
-    pub fn handshake(&mut self, epoch: i64) -> (LinkId, Packet) {
+    pub(super) fn handshake(&mut self, epoch: i64) -> (LinkId, Packet) {
         let link = self.connected();
         let info = self.sent(link);
         assert!(matches!(info[0].kind, PacketKind::FollowerInfo | PacketKind::ObserverInfo), "{info:?}");
@@ -219,7 +219,7 @@ impl Rig {
     }
 
     /// Sends NEWLEADER and UPTODATE, after which the member serves.
-    pub fn finish(&mut self, link: LinkId, epoch: i64) {
+    pub(super) fn finish(&mut self, link: LinkId, epoch: i64) {
         let begin = Zxid::begin_of(epoch);
         self.receive(link, &Packet::with(PacketKind::NewLeader, begin, Bytes::from_static(b"version=0")));
         assert_eq!(kinds(&self.sent(link)), [(PacketKind::Ack, begin.0)]);
@@ -229,7 +229,7 @@ impl Rig {
     }
 
     /// Makes the member follow `leader` in `epoch` with transactions up to `through` of it, all by DIFF.
-    pub fn follow(&mut self, leader: i64, epoch: i64, through: i64) -> LinkId {
+    pub(super) fn follow(&mut self, leader: i64, epoch: i64, through: i64) -> LinkId {
         self.elect(leader);
         let (link, _) = self.handshake(epoch);
         self.receive(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
@@ -242,7 +242,7 @@ impl Rig {
     }
 
     /// A transaction of the leader, proposed and committed at once, or an observer's INFORM.
-    pub fn commit(&mut self, link: LinkId, zxid: i64) {
+    pub(super) fn commit(&mut self, link: LinkId, zxid: i64) {
         let zxid = Zxid(zxid);
         if self.replica.member().ensemble.settings.observer {
             return self.receive(link, &Packet::with(PacketKind::Inform, zxid, record(zxid)));
@@ -251,22 +251,22 @@ impl Rig {
         self.receive(link, &Packet::bare(PacketKind::Commit, zxid));
     }
 
-    pub fn current_epoch(&self) -> i64 {
+    pub(super) fn current_epoch(&self) -> i64 {
         self.replica.member().data.epochs.current().0
     }
 }
 
 /// A learner's first packet, with the epoch it has promised.
-pub fn learner_info(kind: PacketKind, server: i64, accepted: i64) -> Packet {
+pub(super) fn learner_info(kind: PacketKind, server: i64, accepted: i64) -> Packet {
     let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
     Packet::with(kind, Zxid::begin_of(accepted), info.encode())
 }
 
 /// A learner's second packet.
-pub fn ack_epoch(last: i64, current: i32) -> Packet {
+pub(super) fn ack_epoch(last: i64, current: i32) -> Packet {
     Packet::with(PacketKind::AckEpoch, Zxid(last), AckEpoch { current_epoch: current }.encode())
 }
 
-pub fn origin(slot: u32) -> Origin {
+pub(super) fn origin(slot: u32) -> Origin {
     Origin { shard: ShardId(0), conn: ConnId { slot, generation: 1 } }
 }

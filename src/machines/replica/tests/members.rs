@@ -34,7 +34,7 @@ struct Wire {
     sent: [Vec<u8>; 2],
 }
 
-pub struct Members {
+pub(super) struct Members {
     pub replicas: Vec<Replica>,
     pub now_ms: u64,
     /// The mail for each member's shard.
@@ -53,12 +53,12 @@ pub struct Members {
     held: [Option<Vec<Held>>; 2],
 }
 
-pub const FOLLOWER: usize = 0;
-pub const LEADER: usize = 1;
+pub(super) const FOLLOWER: usize = 0;
+pub(super) const LEADER: usize = 1;
 const NAMES: [&str; 2] = ["a", "b"];
 
 impl Members {
-    pub fn new(change: impl Fn(&mut EnsembleSettings)) -> Members {
+    pub(super) fn new(change: impl Fn(&mut EnsembleSettings)) -> Members {
         let mut members = Members {
             replicas: Vec::new(),
             now_ms: 1000,
@@ -88,7 +88,7 @@ impl Members {
     }
 
     /// Two members that serve everybody.
-    pub fn serving(change: impl Fn(&mut EnsembleSettings)) -> Members {
+    pub(super) fn serving(change: impl Fn(&mut EnsembleSettings)) -> Members {
         let mut members = Members::new(change);
         members.run(3000);
         assert_eq!(members.services(), [Service::Everybody; 2]);
@@ -96,16 +96,16 @@ impl Members {
         members
     }
 
-    pub fn services(&self) -> [Service; 2] {
+    pub(super) fn services(&self) -> [Service; 2] {
         [self.replicas[0].service(), self.replicas[1].service()]
     }
 
-    pub fn now(&self) -> Now {
+    pub(super) fn now(&self) -> Now {
         at(self.now_ms)
     }
 
     /// Advances the time by `ms`, and delivers all events.
-    pub fn run(&mut self, ms: u64) {
+    pub(super) fn run(&mut self, ms: u64) {
         let end = self.now_ms + ms;
         while self.now_ms < end {
             self.tick();
@@ -114,7 +114,7 @@ impl Members {
     }
 
     /// Runs until the condition holds. Events that are pending at that moment stay pending.
-    pub fn run_until(&mut self, condition: impl Fn(&Members) -> bool) {
+    pub(super) fn run_until(&mut self, condition: impl Fn(&Members) -> bool) {
         let end = self.now_ms + 60_000;
         while !condition(self) {
             assert!(self.now_ms < end, "the condition did not hold within 60 s");
@@ -134,12 +134,12 @@ impl Members {
         }
     }
 
-    pub fn hand_over(&mut self) {
+    pub(super) fn hand_over(&mut self) {
         self.turn(LEADER, |replica, now, out| _ = replica.hand_over(None, now, out).unwrap());
     }
 
     /// Delivers all pending events without advancing the time.
-    pub fn run_until_idle(&mut self) {
+    pub(super) fn run_until_idle(&mut self) {
         while self.step() {}
     }
 
@@ -161,7 +161,7 @@ impl Members {
         true
     }
 
-    pub fn turn(&mut self, at: usize, call: impl FnOnce(&mut Replica, Now, &mut Effects)) {
+    pub(super) fn turn(&mut self, at: usize, call: impl FnOnce(&mut Replica, Now, &mut Effects)) {
         let (now, mut out) = (self.now(), Effects::default());
         call(&mut self.replicas[at], now, &mut out);
         self.replicas[at].on_turn_end(now, &mut out);
@@ -233,7 +233,7 @@ impl Members {
     }
 
     /// Partitions the two members, and closes their connections.
-    pub fn part(&mut self) {
+    pub(super) fn part(&mut self) {
         self.is_partitioned = true;
         self.held = [None, None];
         self.news.retain(|(_, news)| !matches!(news, News::Bytes(..)));
@@ -243,24 +243,24 @@ impl Members {
         self.run_until_idle();
     }
 
-    pub fn join(&mut self) {
+    pub(super) fn join(&mut self) {
         self.is_partitioned = false;
     }
 
     /// From now on this member's bytes on the quorum port are held back.
-    pub fn hold(&mut self, at: usize) {
+    pub(super) fn hold(&mut self, at: usize) {
         self.held[at] = Some(Vec::new());
     }
 
     /// The bytes that were held back arrive, in one piece.
-    pub fn release(&mut self, at: usize) {
+    pub(super) fn release(&mut self, at: usize) {
         let held = self.held[at].take().unwrap_or_default();
         self.news.extend(held.into_iter().map(|(other, link, chunk)| (other, News::Bytes(link, chunk.into()))));
         self.run_until_idle();
     }
 
     /// Everything the follower has sent its leader over the present link.
-    pub fn packets(&self) -> Vec<Packet> {
+    pub(super) fn packets(&self) -> Vec<Packet> {
         let wire = self.wires.iter().rfind(|wire| wire.port == PeerPort::Quorum);
         let (mut rest, mut packets) = (wire.map_or(&[][..], |wire| &wire.sent[0]), Vec::new());
         while let Some((packet, used)) = ringkeeper_wire::codec::peer_stream::cut(rest, 1 << 20).unwrap() {
@@ -271,7 +271,7 @@ impl Members {
     }
 
     /// The operation and session of each request that the follower has forwarded.
-    pub fn forwarded(&self) -> Vec<(OpCode, SessionId)> {
+    pub(super) fn forwarded(&self) -> Vec<(OpCode, SessionId)> {
         let requests = self.packets().into_iter().filter(|packet| packet.kind == peer::PacketKind::Request);
         requests
             .map(|packet| peer::Forwarded::decode(packet.require_data().unwrap()).unwrap())
@@ -280,7 +280,7 @@ impl Members {
     }
 
     /// The leader's proposals, as type code and session.
-    pub fn logged(&self) -> Vec<(i32, SessionId)> {
+    pub(super) fn logged(&self) -> Vec<(i32, SessionId)> {
         let ensemble = self.replicas[LEADER].member();
         let all = ensemble.learner_sync.committed_log().above(Zxid::ZERO);
         all.map(|(_, record)| txn::decode(record).unwrap()).map(|it| (it.txn.type_code(), it.header.session)).collect()
@@ -289,7 +289,7 @@ impl Members {
     // ---- clients
 
     /// A handshake; see [`Members::answers`].
-    pub fn connect(&mut self, at: usize, slot: u32, session: SessionId, timeout_ms: i32) -> Origin {
+    pub(super) fn connect(&mut self, at: usize, slot: u32, session: SessionId, timeout_ms: i32) -> Origin {
         let origin = Origin { shard: SHARD, conn: ConnId { slot, generation: 1 } };
         let last_zxid_seen = Zxid::ZERO;
         self.mail(at, ToReplica::Connect(Connect { origin, session, timeout_ms, last_zxid_seen }));
@@ -297,7 +297,7 @@ impl Members {
     }
 
     /// A client with a new session, which it keeps alive.
-    pub fn client(&mut self, at: usize, slot: u32, timeout_ms: i32) -> (Origin, SessionId) {
+    pub(super) fn client(&mut self, at: usize, slot: u32, timeout_ms: i32) -> (Origin, SessionId) {
         let origin = self.connect(at, slot, SessionId::NONE, timeout_ms);
         self.run_until_idle();
         match self.answers(at, origin)[..] {
@@ -309,11 +309,18 @@ impl Members {
         }
     }
 
-    pub fn submit(&mut self, at: usize, (origin, session): (Origin, SessionId), xid: i32, op: OpCode, body: Bytes) {
+    pub(super) fn submit(
+        &mut self,
+        at: usize,
+        (origin, session): (Origin, SessionId),
+        xid: i32,
+        op: OpCode,
+        body: Bytes,
+    ) {
         self.submit_as(at, (origin, session), xid, op, body, [Id::new("ip", "127.0.0.1")].into());
     }
 
-    pub fn submit_as(
+    pub(super) fn submit_as(
         &mut self,
         at: usize,
         (origin, session): (Origin, SessionId),
@@ -325,13 +332,13 @@ impl Members {
         self.mail(at, ToReplica::Submit(Submit { origin, session, xid: Xid(xid), op, body, ids }));
     }
 
-    pub fn gone(&mut self, at: usize, (origin, session): (Origin, SessionId)) {
+    pub(super) fn gone(&mut self, at: usize, (origin, session): (Origin, SessionId)) {
         self.alive[at].remove(&session);
         self.mail(at, ToReplica::Gone { origin, session });
     }
 
     /// The answers for a connection since the last call.
-    pub fn answers(&mut self, at: usize, to: Origin) -> Vec<AnswerKind> {
+    pub(super) fn answers(&mut self, at: usize, to: Origin) -> Vec<AnswerKind> {
         let mut found = Vec::new();
         for mail in &mut self.shard_mail[at] {
             let ToShard::Batch(entries) = mail else { continue };
@@ -344,7 +351,7 @@ impl Members {
     }
 
     /// [`Members::answers`] as texts: `3 ok`, `4 EphemeralOnLocalSession`, `granted`, `hangup`.
-    pub fn texts(&mut self, at: usize, to: Origin) -> Vec<String> {
+    pub(super) fn texts(&mut self, at: usize, to: Origin) -> Vec<String> {
         let text = |kind: AnswerKind| match kind {
             AnswerKind::Reply { xid, error: None, body: Body::Encoded(bytes) } => format!("{} {bytes:?}", xid.0),
             AnswerKind::Reply { xid, error: None, .. } => format!("{} ok", xid.0),
@@ -356,7 +363,7 @@ impl Members {
     }
 
     /// The changes of service that the shard was told since the last call.
-    pub fn served(&mut self, at: usize) -> Vec<Service> {
+    pub(super) fn served(&mut self, at: usize) -> Vec<Service> {
         let mut found = Vec::new();
         self.shard_mail[at].retain(|mail| match mail {
             ToShard::Serve(service) => {
@@ -369,7 +376,7 @@ impl Members {
     }
 
     /// Requests a monitoring report as the member's shard would, and returns the replica's part.
-    pub fn survey(
+    pub(super) fn survey(
         &mut self,
         at: usize,
         kind: ringkeeper_state::mail::SurveyKind,
@@ -390,7 +397,7 @@ impl Members {
 }
 
 /// The body of a create.
-pub fn create(path: &str, flags: i32) -> Bytes {
+pub(super) fn create(path: &str, flags: i32) -> Bytes {
     encoded(|w| put_create(w, path, flags))
 }
 
@@ -402,7 +409,7 @@ fn put_create(w: &mut Writer<'_>, path: &str, flags: i32) {
 }
 
 /// The body of a multi of creates, with the flags of each.
-pub fn creates(paths: &[(&str, i32)]) -> Bytes {
+pub(super) fn creates(paths: &[(&str, i32)]) -> Bytes {
     encoded(|w| {
         for (path, flags) in paths {
             ringkeeper_wire::codec::reply::multi_header(w, OpCode::Create.code(), 0);
@@ -412,14 +419,14 @@ pub fn creates(paths: &[(&str, i32)]) -> Bytes {
     })
 }
 
-pub fn encoded(put: impl FnOnce(&mut Writer<'_>)) -> Bytes {
+pub(super) fn encoded(put: impl FnOnce(&mut Writer<'_>)) -> Bytes {
     let mut bytes = Vec::new();
     put(&mut Writer(&mut bytes));
     bytes.into()
 }
 
 /// A reply of a multi in which operation `failed` was refused.
-pub fn failed_multi(xid: i32, failed: usize, code: ErrorCode, count: usize) -> String {
+pub(super) fn failed_multi(xid: i32, failed: usize, code: ErrorCode, count: usize) -> String {
     let mut slots = Vec::new();
     let w = &mut Writer(&mut slots);
     for slot in 0..count {

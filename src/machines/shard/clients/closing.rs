@@ -15,7 +15,13 @@ use crate::shard::{Close, Effects, Settings};
 impl Clients {
     /// Frees the buffers of idle connections, and closes those that are silent for too long (parity W-10, W-11). Each
     /// tick checks a part of the slots, so each slot is checked about once a second.
-    pub fn check_idle_conns(&mut self, counters: &mut Counters, settings: &Settings, now: Now, out: &mut Effects) {
+    pub(crate) fn check_idle_conns(
+        &mut self,
+        counters: &mut Counters,
+        settings: &Settings,
+        now: Now,
+        out: &mut Effects,
+    ) {
         const TICKS_PER_FULL_SCAN: usize = 20;
         const TRIM_AFTER_IDLE_MS: u64 = 500;
         let end = self.conns.slot_count() as u32;
@@ -55,19 +61,19 @@ impl Clients {
 
     /// Closes a connection because the client broke a rule or a limit was reached, and logs the reason. Its output is
     /// sent first, unless it is long.
-    pub fn close_for_fault(&mut self, conn: ConnId, reason: &str, now: Now, out: &mut Effects) {
+    pub(crate) fn close_for_fault(&mut self, conn: ConnId, reason: &str, now: Now, out: &mut Effects) {
         self.log_fault(conn, reason, now);
         self.close_after_fault(conn, out);
     }
 
     /// As [`Clients::close_for_fault`], for a fault that the caller has logged.
-    pub fn close_after_fault(&mut self, conn: ConnId, out: &mut Effects) {
+    pub(crate) fn close_after_fault(&mut self, conn: ConnId, out: &mut Effects) {
         let has_long_output = self.conns.get(conn).is_some_and(|c| c.output.len() > limits::LAST_OUTPUT_BYTES_MAX);
         self.disconnect(Close { conn, abort: has_long_output }, out);
     }
 
     /// As [`Clients::close_for_fault`], but resets the connection and never sends its output.
-    pub fn abort_for_fault(&mut self, conn: ConnId, reason: &str, now: Now, out: &mut Effects) {
+    pub(crate) fn abort_for_fault(&mut self, conn: ConnId, reason: &str, now: Now, out: &mut Effects) {
         self.log_fault(conn, reason, now);
         self.disconnect(Close { conn, abort: true }, out);
     }
@@ -82,13 +88,13 @@ impl Clients {
     }
 
     /// Closes a connection when its output has been sent.
-    pub fn close(&mut self, conn: ConnId, out: &mut Effects) {
+    pub(crate) fn close(&mut self, conn: ConnId, out: &mut Effects) {
         self.disconnect(Close { conn, abort: false }, out);
     }
 
     /// Frees the connection's state, and orders the driver to close the socket. `abort` resets it without sending its
     /// output.
-    pub fn disconnect(&mut self, close: Close, out: &mut Effects) {
+    pub(crate) fn disconnect(&mut self, close: Close, out: &mut Effects) {
         let Close { conn, abort } = close;
         let Some(c) = self.conns.get(conn) else { return };
         if c.phase == Phase::Closing {
@@ -114,7 +120,7 @@ impl Clients {
     }
 
     /// Drops all state of a connection except its unsent output, and notifies the replica.
-    pub fn release_conn_state(&mut self, conn: ConnId, out: &mut Effects) {
+    pub(crate) fn release_conn_state(&mut self, conn: ConnId, out: &mut Effects) {
         self.forget_login(conn, out);
         let Some(c) = self.conns.get_mut(conn) else { return };
         if matches!(c.phase, Phase::Connecting { .. } | Phase::Live | Phase::Asking(_)) {
@@ -149,7 +155,7 @@ impl Clients {
 
 /// When a silent connection is closed, in milliseconds of the monotonic clock. As in ZK's ExpiryQueue, it is rounded up
 /// to a multiple of the granularity (parity W-10, W-11).
-pub fn idle_deadline_ms(c: &Conn, granularity_ms: u64) -> u64 {
+pub(crate) fn idle_deadline_ms(c: &Conn, granularity_ms: u64) -> u64 {
     let granularity_ms = granularity_ms.max(1);
     let timeout_ms = match c.phase {
         Phase::Live => c.timeout_ms.max(0) as u64,

@@ -17,7 +17,7 @@ impl Clients {
     /// Whether this request must wait because the shard has too many outstanding requests. At
     /// `request_throttle_max_requests`, every request waits (parity RT-50). At the capacity of the replica's mailbox,
     /// only requests for the replica wait, which include ClickHouse Keeper's writes.
-    pub fn must_stall_for(&self, payload: &[u8]) -> bool {
+    pub(crate) fn must_stall_for(&self, payload: &[u8]) -> bool {
         if self.outstanding.is_throttled() {
             return true;
         }
@@ -28,7 +28,7 @@ impl Clients {
     }
 
     /// Pauses the connection until the shard has fewer outstanding requests.
-    pub fn stall(&mut self, counters: &mut Counters, conn: ConnId, since: Instant) {
+    pub(crate) fn stall(&mut self, counters: &mut Counters, conn: ConnId, since: Instant) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         c.is_stalled = true;
         c.queue.start_throttling(since);
@@ -39,7 +39,7 @@ impl Clients {
     /// Whether the driver should read from the socket. Pauses a connection that cannot be served now. A paused
     /// connection may still read ahead, so that its pings keep the session alive (`read_ahead.rs`).
     #[inline]
-    pub fn wants_input(&mut self, conn: ConnId) -> bool {
+    pub(crate) fn wants_input(&mut self, conn: ConnId) -> bool {
         let wants = self.conns.get(conn).is_some_and(|c| self.may_read(c));
         if !wants && let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_reading && c.phase != Phase::Closing) {
             c.is_reading = false;
@@ -49,19 +49,19 @@ impl Clients {
     }
 
     /// Whether more bytes from the socket could be served now. Bytes that were read ahead must be served first.
-    pub fn may_read(&self, c: &Conn) -> bool {
+    pub(crate) fn may_read(&self, c: &Conn) -> bool {
         self.may_buffer_input(c) && c.extras.read_ahead_bytes() == 0
     }
 
     /// Whether the input buffer may grow. While the shard has too many outstanding requests, it does not read from
     /// connections that have outstanding requests (parity W-16). It still serves the requests that it has already read,
     /// so that requests that arrived together are answered together.
-    pub fn may_buffer_input(&self, c: &Conn) -> bool {
+    pub(crate) fn may_buffer_input(&self, c: &Conn) -> bool {
         self.may_take_request(c) && (c.queue.is_empty() || !self.outstanding.is_full())
     }
 
     /// Whether the next request may be taken from the bytes that have been read.
-    pub fn may_take_request(&self, c: &Conn) -> bool {
+    pub(crate) fn may_take_request(&self, c: &Conn) -> bool {
         match c.phase {
             Phase::Accepted => true,
             Phase::Live => {
@@ -78,7 +78,7 @@ impl Clients {
     /// Counts the connection's memory again after its requests were served, and tells the driver if it may be read
     /// again.
     #[inline]
-    pub fn update_reading(&mut self, conn: ConnId, out: &mut Effects) {
+    pub(crate) fn update_reading(&mut self, conn: ConnId, out: &mut Effects) {
         let Some(c) = self.conns.get(conn) else { return };
         // Usually the connection is being read, may continue, and has the same memory as before, so there is nothing to
         // do. `is_common_case` excludes the rare states first, which keeps this check free of function calls.

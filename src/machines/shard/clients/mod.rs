@@ -7,7 +7,7 @@ mod flow;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-pub use closing::idle_deadline_ms;
+pub(super) use closing::idle_deadline_ms;
 use ringkeeper_state::watch::WatchTable;
 use ringkeeper_wire::base::{ConnId, HashSecret, Instant, Origin, ShardId, Throttle, Xid};
 
@@ -68,7 +68,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub fn new(settings: &Settings, secret: HashSecret) -> Clients {
+    pub(super) fn new(settings: &Settings, secret: HashSecret) -> Clients {
         Clients {
             conns: Slots::default(),
             watches: WatchTable::new(secret),
@@ -94,12 +94,12 @@ impl Clients {
         }
     }
 
-    pub fn has_certificate(&self, conn: ConnId) -> bool {
+    pub(super) fn has_certificate(&self, conn: ConnId) -> bool {
         self.conns.get(conn).is_some_and(|c| c.ids.iter().any(|id| &*id.scheme == "x509"))
     }
 
     /// The memory that this shard's clients take, in bytes.
-    pub fn memory(&self) -> usize {
+    pub(super) fn memory(&self) -> usize {
         self.conns.memory()
             + self.outstanding.bytes
             + self.watches.bytes()
@@ -108,14 +108,14 @@ impl Clients {
     }
 
     /// The connection in this slot, if it has a session.
-    pub fn live_conn_in_slot(&self, slot: u32) -> Option<&Conn> {
+    pub(super) fn live_conn_in_slot(&self, slot: u32) -> Option<&Conn> {
         self.conns.by_slot(slot).filter(|c| c.phase == Phase::Live)
     }
 
     /// The bytes for the driver to send, with 64-bit xids if the client uses them. Empty while the output is withheld
     /// because the session may have expired.
     #[inline]
-    pub fn output(&mut self, conn: ConnId) -> &mut Vec<u8> {
+    pub(super) fn output(&mut self, conn: ConnId) -> &mut Vec<u8> {
         match self.conns.get_mut(conn) {
             Some(c) if !c.is_withheld => {
                 c.is_send_scheduled = false;
@@ -128,7 +128,7 @@ impl Clients {
         }
     }
 
-    pub fn origin(&self, conn: ConnId) -> Origin {
+    pub(super) fn origin(&self, conn: ConnId) -> Origin {
         Origin { shard: self.shard, conn }
     }
 }

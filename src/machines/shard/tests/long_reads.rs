@@ -21,7 +21,7 @@ fn multi_read<'a>(reads: impl IntoIterator<Item = (i32, &'a str, &'a [u8])>) -> 
     })
 }
 
-pub fn repeated(path: &str, count: usize) -> Vec<u8> {
+pub(super) fn repeated(path: &str, count: usize) -> Vec<u8> {
     multi_read(std::iter::repeat_n((4, path, &[0][..]), count))
 }
 

@@ -18,9 +18,9 @@ use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 use crate::admin::Whitelist;
 use crate::shard::{Effects, Settings, Shard};
 
-pub const SHARD: ShardId = ShardId(0);
+pub(crate) const SHARD: ShardId = ShardId(0);
 
-pub struct Rig {
+pub(crate) struct Rig {
     pub shard: Shard,
     pub out: Effects,
     pub now: Now,
@@ -30,11 +30,11 @@ pub struct Rig {
 }
 
 impl Rig {
-    pub fn new() -> Rig {
+    pub(crate) fn new() -> Rig {
         Rig::with(|_| {})
     }
 
-    pub fn with(change: impl FnOnce(&mut Settings)) -> Rig {
+    pub(crate) fn with(change: impl FnOnce(&mut Settings)) -> Rig {
         let master = Tree::new(TreeRules { extended_types: true, ..TreeRules::default() });
         let mut settings = Settings::defaults(SHARD, 1, 2000);
         settings.words = Whitelist::parse(Some("*"), false);
@@ -50,52 +50,52 @@ impl Rig {
         }
     }
 
-    pub fn accept(&mut self) -> ConnId {
+    pub(crate) fn accept(&mut self) -> ConnId {
         self.shard.on_accept("127.0.0.1:4000".parse().unwrap(), self.now, &mut self.out)
     }
 
-    pub fn send(&mut self, conn: ConnId, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, conn: ConnId, bytes: &[u8]) {
         self.shard.on_bytes(conn, bytes, self.now, &mut self.out);
         self.end_turn();
     }
 
     /// Ends the turn, and further turns while work is deferred, as the driver does.
-    pub fn end_turn(&mut self) {
+    pub(crate) fn end_turn(&mut self) {
         self.shard.on_turn_end(self.now, &mut self.out);
         while self.shard.has_deferred_work() {
             self.shard.on_turn_end(self.now, &mut self.out);
         }
     }
 
-    pub fn output(&mut self, conn: ConnId) -> Vec<u8> {
+    pub(crate) fn output(&mut self, conn: ConnId) -> Vec<u8> {
         std::mem::take(self.shard.output(conn))
     }
 
-    pub fn mail(&mut self) -> Vec<ToReplica> {
+    pub(crate) fn mail(&mut self) -> Vec<ToReplica> {
         std::mem::take(&mut self.out.mail)
     }
 
-    pub fn pass_ms(&mut self, ms: u64) {
+    pub(crate) fn pass_ms(&mut self, ms: u64) {
         self.now.mono = self.now.mono.plus_ms(ms);
         self.now.wall.0 += ms as i64;
     }
 
-    pub fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.shard.on_tick(self.now, &mut self.out);
     }
 
     /// Passes the time for which the shard waits for the path of an oversized request.
-    pub fn await_rest_of_oversized(&mut self) {
+    pub(crate) fn await_rest_of_oversized(&mut self) {
         self.pass_ms(250);
         self.shard.close_unnamed_oversized(self.now, &mut self.out);
     }
 
-    pub fn is_closed(&self, conn: ConnId) -> bool {
+    pub(crate) fn is_closed(&self, conn: ConnId) -> bool {
         self.out.close.iter().any(|close| close.conn == conn)
     }
 
     /// A connection with a session, its handshake answered and read.
-    pub fn connect(&mut self) -> ConnId {
+    pub(crate) fn connect(&mut self) -> ConnId {
         let conn = self.accept();
         self.mail();
         self.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
@@ -105,7 +105,7 @@ impl Rig {
         conn
     }
 
-    pub fn grant(&mut self, conn: ConnId) -> SessionId {
+    pub(crate) fn grant(&mut self, conn: ConnId) -> SessionId {
         let session = SessionId(self.next_session);
         self.next_session += 1;
         self.answer(conn, AnswerKind::Granted { session, timeout_ms: 10_000 });
@@ -113,14 +113,14 @@ impl Rig {
     }
 
     /// Delivers an entry without changes, with an answer.
-    pub fn answer(&mut self, conn: ConnId, kind: AnswerKind) {
+    pub(crate) fn answer(&mut self, conn: ConnId, kind: AnswerKind) {
         let answer = Some(Answer { to: Origin { shard: SHARD, conn }, kind });
         let entry = Entry { zxid: self.zxid, changes: Changes::new(), answer };
         self.deliver(vec![entry]);
     }
 
     /// The entry for one transaction, with the answer for the client that sent it.
-    pub fn entry(&mut self, session: SessionId, txn: &Txn<'_>, answer: Option<(ConnId, AnswerKind)>) -> Entry {
+    pub(crate) fn entry(&mut self, session: SessionId, txn: &Txn<'_>, answer: Option<(ConnId, AnswerKind)>) -> Entry {
         self.zxid = self.zxid.next();
         let header = TxnHeader { session, cxid: Xid(0), zxid: self.zxid, time: self.now.wall };
         let mut changes = Changes::new();
@@ -130,27 +130,27 @@ impl Rig {
     }
 
     /// From now on the shard accepts the clients of `service`.
-    pub fn serve(&mut self, service: Service) {
+    pub(crate) fn serve(&mut self, service: Service) {
         self.shard.on_mail(ToShard::Serve(service), self.now, &mut self.out);
     }
 
-    pub fn deliver(&mut self, entries: Vec<Entry>) {
+    pub(crate) fn deliver(&mut self, entries: Vec<Entry>) {
         self.shard.on_mail(ToShard::Batch(Arc::from(entries)), self.now, &mut self.out);
         self.end_turn();
     }
 
     /// Delivers a transaction of another client.
-    pub fn commit(&mut self, txn: &Txn<'_>) {
+    pub(crate) fn commit(&mut self, txn: &Txn<'_>) {
         let entry = self.entry(SessionId(0x77), txn, None);
         self.deliver(vec![entry]);
     }
 }
 
-pub fn create(path: &str, data: &[u8]) -> Txn<'static> {
+pub(crate) fn create(path: &str, data: &[u8]) -> Txn<'static> {
     create_with(path, data, &open_acl(), false)
 }
 
-pub fn create_with(path: &str, data: &[u8], acl: &[Acl], ephemeral: bool) -> Txn<'static> {
+pub(crate) fn create_with(path: &str, data: &[u8], acl: &[Acl], ephemeral: bool) -> Txn<'static> {
     Txn::Create {
         kind: CreateKind::Plain { two: false, ephemeral },
         path: Cow::Owned(path.to_owned()),
@@ -160,28 +160,28 @@ pub fn create_with(path: &str, data: &[u8], acl: &[Acl], ephemeral: bool) -> Txn
     }
 }
 
-pub fn delete(path: &str) -> Txn<'static> {
+pub(crate) fn delete(path: &str) -> Txn<'static> {
     Txn::Delete { path: Cow::Owned(path.to_owned()), container: false }
 }
 
-pub fn set_data(path: &str, data: &[u8], version: i32) -> Txn<'static> {
+pub(crate) fn set_data(path: &str, data: &[u8], version: i32) -> Txn<'static> {
     Txn::SetData { path: Cow::Owned(path.to_owned()), data: Some(Cow::Owned(data.to_vec())), version }
 }
 
-pub fn ok(xid: i32) -> AnswerKind {
+pub(crate) fn ok(xid: i32) -> AnswerKind {
     AnswerKind::Reply { xid: Xid(xid), error: None, body: Body::None }
 }
 
-pub fn failed(xid: i32, error: ErrorCode) -> AnswerKind {
+pub(crate) fn failed(xid: i32, error: ErrorCode) -> AnswerKind {
     AnswerKind::Reply { xid: Xid(xid), error: Some(error), body: Body::None }
 }
 
-pub fn handshake(session: SessionId, password: &[u8], timeout_ms: i32) -> Vec<u8> {
+pub(crate) fn handshake(session: SessionId, password: &[u8], timeout_ms: i32) -> Vec<u8> {
     handshake_of(session, password, timeout_ms, Some(false))
 }
 
 /// `read_only`: whether the client accepts a read-only server; `None` for old clients, which do not know the field.
-pub fn handshake_of(session: SessionId, password: &[u8], timeout_ms: i32, read_only: Option<bool>) -> Vec<u8> {
+pub(crate) fn handshake_of(session: SessionId, password: &[u8], timeout_ms: i32, read_only: Option<bool>) -> Vec<u8> {
     let mut bytes = Vec::new();
     framed(&mut bytes, |w| {
         w.i32(0);
@@ -194,15 +194,15 @@ pub fn handshake_of(session: SessionId, password: &[u8], timeout_ms: i32, read_o
     bytes
 }
 
-pub fn renewal(session: SessionId) -> Vec<u8> {
+pub(crate) fn renewal(session: SessionId) -> Vec<u8> {
     handshake(session, &session::Passwords::default().of(session), 10_000)
 }
 
-pub fn request(xid: i32, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+pub(crate) fn request(xid: i32, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     raw_request(xid, op.code(), body)
 }
 
-pub fn raw_request(xid: i32, op: i32, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+pub(crate) fn raw_request(xid: i32, op: i32, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut bytes = Vec::new();
     framed(&mut bytes, |w| {
         w.i32(xid);
@@ -212,39 +212,39 @@ pub fn raw_request(xid: i32, op: i32, body: impl FnOnce(&mut Writer<'_>)) -> Vec
     bytes
 }
 
-pub fn get_data(xid: i32, path: &str, watch: bool) -> Vec<u8> {
+pub(crate) fn get_data(xid: i32, path: &str, watch: bool) -> Vec<u8> {
     request(xid, OpCode::GetData, |w| {
         w.string(path);
         w.bool(watch);
     })
 }
 
-pub fn exists(xid: i32, path: &str, watch: bool) -> Vec<u8> {
+pub(crate) fn exists(xid: i32, path: &str, watch: bool) -> Vec<u8> {
     request(xid, OpCode::Exists, |w| {
         w.string(path);
         w.bool(watch);
     })
 }
 
-pub fn children(xid: i32, path: &str, watch: bool) -> Vec<u8> {
+pub(crate) fn children(xid: i32, path: &str, watch: bool) -> Vec<u8> {
     request(xid, OpCode::GetChildren, |w| {
         w.string(path);
         w.bool(watch);
     })
 }
 
-pub fn delete_request(xid: i32, path: &str) -> Vec<u8> {
+pub(crate) fn delete_request(xid: i32, path: &str) -> Vec<u8> {
     request(xid, OpCode::Delete, |w| {
         w.string(path);
         w.i32(-1);
     })
 }
 
-pub fn ping() -> Vec<u8> {
+pub(crate) fn ping() -> Vec<u8> {
     request(-2, OpCode::Ping, |_| {})
 }
 
-pub fn auth(scheme: &str, proof: &str) -> Vec<u8> {
+pub(crate) fn auth(scheme: &str, proof: &str) -> Vec<u8> {
     request(-4, OpCode::Auth, |w| {
         w.i32(0);
         w.string(scheme);
@@ -254,7 +254,7 @@ pub fn auth(scheme: &str, proof: &str) -> Vec<u8> {
 
 /// A decoded reply or event.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Frame {
+pub(crate) struct Frame {
     pub xid: i32,
     pub zxid: i64,
     pub error: i32,
@@ -263,7 +263,7 @@ pub struct Frame {
 
 impl Frame {
     /// (type, path) of an event.
-    pub fn event(&self) -> (i32, String) {
+    pub(crate) fn event(&self) -> (i32, String) {
         assert_eq!(self.xid, -1);
         let mut reader = ringkeeper_wire::codec::Reader::new(&self.body);
         let kind = reader.i32().unwrap();
@@ -272,7 +272,7 @@ impl Frame {
     }
 }
 
-pub fn frames(bytes: &[u8]) -> Vec<Frame> {
+pub(crate) fn frames(bytes: &[u8]) -> Vec<Frame> {
     let mut rest = bytes;
     let mut frames = Vec::new();
     while !rest.is_empty() {
@@ -286,6 +286,6 @@ pub fn frames(bytes: &[u8]) -> Vec<Frame> {
 }
 
 /// (xid, error) of each reply or event.
-pub fn heads(bytes: &[u8]) -> Vec<(i32, i32)> {
+pub(crate) fn heads(bytes: &[u8]) -> Vec<(i32, i32)> {
     frames(bytes).iter().map(|frame| (frame.xid, frame.error)).collect()
 }

@@ -193,7 +193,7 @@ fn a_thousand_watchers_are_told_with_one_encoding() {
 
 /// Commits `count` creates in one batch, for `count` watchers. Odd watchers have a persistent watch on the parent, and
 /// even watchers have a recursive watch.
-pub fn fan_out(rig: &mut Rig, count: usize) -> Vec<ConnId> {
+pub(super) fn fan_out(rig: &mut Rig, count: usize) -> Vec<ConnId> {
     rig.commit(&create("/p", b""));
     let watchers: Vec<_> = (0..count).map(|_| rig.connect()).collect();
     for (number, conn) in watchers.iter().enumerate() {

@@ -124,7 +124,7 @@ fn words_must_be_whitelisted_and_come_first() {
 }
 
 /// Two sessions watch the same `count` paths.
-pub fn with_watches(rig: &mut Rig, count: usize) -> [ConnId; 2] {
+pub(super) fn with_watches(rig: &mut Rig, count: usize) -> [ConnId; 2] {
     [(); 2].map(|()| {
         let conn = rig.connect();
         (0..count).rev().for_each(|number| rig.send(conn, &exists(1, &format!("/{number:039}"), true)));

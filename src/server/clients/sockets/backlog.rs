@@ -22,7 +22,7 @@ const CHECKS_PER_TICK: usize = 1024;
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 #[derive(Default)]
-pub struct Backlog {
+pub(super) struct Backlog {
     /// The unsent bytes at the last check, and all that the socket has taken since.
     bytes: u32,
     /// The connection is in `ClientSockets::backlogs`.
@@ -35,7 +35,7 @@ pub struct Backlog {
 impl Backlog {
     /// Counts sent bytes. A connection is queued for checking only after it has been sent more than a small reply.
     #[inline]
-    pub fn on_sent(&mut self, id: ConnId, count: usize, listed: &mut VecDeque<ConnId>) {
+    pub(super) fn on_sent(&mut self, id: ConnId, count: usize, listed: &mut VecDeque<ConnId>) {
         self.bytes = self.bytes.wrapping_add(count as u32);
         if self.bytes as usize >= SMALL_BYTES && !std::mem::replace(&mut self.is_listed, true) {
             listed.push_back(id);
@@ -46,7 +46,7 @@ impl Backlog {
 impl ClientSockets {
     /// Reports each listed client's progress to the shard. While a client lags, its kernel buffer is
     /// limited, and closing its socket discards that buffer, so that stale replies are not delivered later.
-    pub fn check_backlogs(&mut self, shard: &mut impl ShardMachine, now: Now, out: &mut Effects) {
+    pub(crate) fn check_backlogs(&mut self, shard: &mut impl ShardMachine, now: Now, out: &mut Effects) {
         for _ in 0..self.backlogs.len().min(CHECKS_PER_TICK) {
             let Some(id) = self.backlogs.pop_front() else { return };
             let Some(conn) = get(&mut self.conns, id) else { continue };

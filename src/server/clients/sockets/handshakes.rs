@@ -26,7 +26,7 @@ const START_DELAY_MS_MAX: u64 = 20;
 
 /// Apache's two settings, for all shards together.
 #[derive(Clone, Default)]
-pub struct HandshakeRules {
+pub(crate) struct HandshakeRules {
     /// `netty.server.outstandingHandshake.limit`.
     limit: Option<usize>,
     /// `netty.server.earlyDropSecureConnectionHandshakes`.
@@ -37,7 +37,7 @@ pub struct HandshakeRules {
 }
 
 impl HandshakeRules {
-    pub fn new(config: &Config) -> HandshakeRules {
+    pub(crate) fn new(config: &Config) -> HandshakeRules {
         HandshakeRules {
             limit: config.server.handshake_limit,
             drops_early: config.server.drops_handshakes_early,
@@ -52,7 +52,7 @@ struct Permits(Arc<()>);
 /// A new connection, with its first bytes if it is plaintext.
 type QueuedClient = (ConnId, Option<Box<[u8]>>);
 
-pub struct Handshakes {
+pub(super) struct Handshakes {
     pub keyring: Option<Arc<Keyring>>,
     pub rules: HandshakeRules,
     /// Handshakes in progress. They go first, because their expensive signature has already been computed.
@@ -69,7 +69,7 @@ pub struct Handshakes {
 }
 
 impl Handshakes {
-    pub fn new(keyring: Option<Arc<Keyring>>) -> Handshakes {
+    pub(super) fn new(keyring: Option<Arc<Keyring>>) -> Handshakes {
         let (rules, in_progress, last_start_chance, plain) = Default::default();
         let (not_started, warnings) = (FairQueue::new(), Throttle::new(1, 10_000));
         Handshakes {
@@ -85,12 +85,12 @@ impl Handshakes {
         }
     }
 
-    pub fn has_any(&self) -> bool {
+    pub(super) fn has_any(&self) -> bool {
         !(self.in_progress.is_empty() && self.not_started.is_empty())
     }
 
     /// Whether the operator's settings allow one more handshake.
-    pub fn admit(&self, tls_state: &mut TlsState, shard: &mut impl ShardMachine) -> bool {
+    pub(super) fn admit(&self, tls_state: &mut TlsState, shard: &mut impl ShardMachine) -> bool {
         let permit = tls_state.permit.insert(self.rules.permits.0.clone());
         let refusal = match self.rules.limit {
             _ if self.rules.drops_early && !shard.serves() => Counter::CnxnClosedWithoutZkServerRunning,
@@ -103,7 +103,7 @@ impl Handshakes {
     }
 
     /// Queues a TLS client that has sent handshake bytes.
-    pub fn enter(&mut self, id: ConnId, peer: IpAddr, has_answered_hello: bool, now: Instant) {
+    pub(super) fn enter(&mut self, id: ConnId, peer: IpAddr, has_answered_hello: bool, now: Instant) {
         if has_answered_hello { self.in_progress.push_back(id) } else { self.not_started.enter(peer, (id, None), now) }
     }
 
@@ -173,7 +173,7 @@ impl Conn {
 }
 
 impl ClientSockets {
-    pub fn set_handshake_rules(&mut self, rules: HandshakeRules) {
+    pub(crate) fn set_handshake_rules(&mut self, rules: HandshakeRules) {
         self.handshakes.rules = rules;
     }
 
@@ -182,7 +182,13 @@ impl ClientSockets {
     /// The share is normally one slice. On a busy server it grows to half the time that other work took since the last
     /// call. For example, 8 ms of requests are followed by 4 ms of handshakes. So new clients can still connect under
     /// load.
-    pub fn run_handshakes(&mut self, shard: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
+    pub(crate) fn run_handshakes(
+        &mut self,
+        shard: &mut impl ShardMachine,
+        engine: &mut Engine,
+        now: Now,
+        out: &mut Effects,
+    ) {
         if !self.handshakes.has_any() {
             return;
         }

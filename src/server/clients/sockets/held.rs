@@ -14,7 +14,7 @@ use super::{ClientSockets, Conn, SMALL_BYTES, get};
 use crate::executor::engine::Timer;
 use crate::executor::machines::ShardMachine;
 
-pub struct DelayedReplies {
+pub(super) struct DelayedReplies {
     /// Each connection with the end of its wait, the earliest first. Some may have been sent since.
     conns: Vec<(ConnId, Instant)>,
     /// Wakes the executor, if the commit does not.
@@ -23,7 +23,7 @@ pub struct DelayedReplies {
 }
 
 impl DelayedReplies {
-    pub fn new() -> io::Result<DelayedReplies> {
+    pub(super) fn new() -> io::Result<DelayedReplies> {
         Ok(DelayedReplies { conns: Vec::new(), timer: Timer::new()?, is_timer_set: false })
     }
 }
@@ -57,17 +57,17 @@ impl ClientSockets {
     }
 
     /// Becomes readable when a wait is over. Then call [`ClientSockets::on_delay_timer`].
-    pub fn delay_timer(&self) -> &Timer {
+    pub(crate) fn delay_timer(&self) -> &Timer {
         &self.delayed.timer
     }
 
-    pub fn on_delay_timer(&mut self) {
+    pub(crate) fn on_delay_timer(&mut self) {
         self.delayed.timer.clear();
         self.delayed.is_timer_set = false;
     }
 
     /// Sets the timer for the first delayed reply, before the thread sleeps. `clock` is read only if there is one.
-    pub fn set_delay_timer(&mut self, clock: impl FnOnce() -> Instant) {
+    pub(crate) fn set_delay_timer(&mut self, clock: impl FnOnce() -> Instant) {
         let DelayedReplies { conns, timer, is_timer_set } = &mut self.delayed;
         if !*is_timer_set && let Some((_, until)) = conns.iter().find(|(id, _)| is_delayed(&mut self.conns, *id)) {
             *is_timer_set = true;

@@ -23,7 +23,7 @@ const BULK_BYTES: usize = 64 << 10;
 
 /// Connections whose output waits for a turn with time to spare. Queue 0 has ordinary output, and queue 1 bulk output.
 #[derive(Default)]
-pub struct SendQueues([Queue; 2]);
+pub(super) struct SendQueues([Queue; 2]);
 
 #[derive(Default)]
 struct Queue {
@@ -33,7 +33,7 @@ struct Queue {
 }
 
 impl SendQueues {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.iter().all(|queue| queue.conns.is_empty())
     }
 }
@@ -53,7 +53,7 @@ fn has_effects(out: &Effects) -> bool {
 impl ClientSockets {
     /// Carries out the sends, closes and resumes in `out`. If a queue already has connections, new output of that kind
     /// gets no budget, so it joins the end of the queue.
-    pub fn flush(&mut self, shard: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
+    pub(crate) fn flush(&mut self, shard: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
         self.release_delayed(&mut out.dirty, now.mono);
         let budget =
             self.send_queues.0.each_ref().map(|queue| if queue.conns.is_empty() { shard.slice_nanos() } else { 0 });
@@ -62,7 +62,13 @@ impl ClientSockets {
 
     /// Sends new short replies and queues all other new output. Then spends one slice on each queue.
     #[inline]
-    pub fn flush_postponed(&mut self, shard: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
+    pub(crate) fn flush_postponed(
+        &mut self,
+        shard: &mut impl ShardMachine,
+        engine: &mut Engine,
+        now: Now,
+        out: &mut Effects,
+    ) {
         if has_effects(out) {
             self.carry_out(BudgetNanos::default(), shard, engine, now, out);
         }

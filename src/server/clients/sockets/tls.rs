@@ -19,7 +19,7 @@ use crate::executor::engine::{Outgoing, Sent};
 use crate::executor::machines::ShardMachine;
 
 /// The TLS state of one client connection.
-pub struct TlsState {
+pub(super) struct TlsState {
     tls_mode: TlsMode,
     /// `None` until the client has sent its first bytes.
     session: Option<Box<Session>>,
@@ -50,7 +50,7 @@ pub struct TlsState {
 
 /// Whether a client is still there.
 #[derive(PartialEq, Eq)]
-pub enum StreamState {
+pub(super) enum StreamState {
     Open,
     Ended,
 }
@@ -61,7 +61,7 @@ const KEPT_BYTES: usize = 1024;
 const REPORTED_CHANGE_BYTES_MIN: usize = 4096;
 
 impl TlsState {
-    pub fn of(tls_mode: TlsMode) -> Option<Box<TlsState>> {
+    pub(super) fn of(tls_mode: TlsMode) -> Option<Box<TlsState>> {
         (tls_mode != TlsMode::Plain).then(|| {
             Box::new(TlsState {
                 tls_mode,
@@ -83,7 +83,7 @@ impl TlsState {
     }
 
     /// The next bytes to send: records left from the last send, or new ones with all of `plain`.
-    pub fn prepare_send(&mut self, conn: ConnId, socket: RawFd, plain: &[u8]) -> Outgoing {
+    pub(super) fn prepare_send(&mut self, conn: ConnId, socket: RawFd, plain: &[u8]) -> Outgoing {
         if self.records.is_empty()
             && let Some(session) = &mut self.session
         {
@@ -102,7 +102,7 @@ impl TlsState {
 
     /// Takes `records` back after a send, of which the first `sent` bytes are now sent. Returns how many plaintext
     /// bytes the shard may drop from its output. That is 0 until all the records are sent.
-    pub fn finish_send(&mut self, records: &mut Vec<u8>, sent: usize) -> usize {
+    pub(super) fn finish_send(&mut self, records: &mut Vec<u8>, sent: usize) -> usize {
         self.records = std::mem::take(records);
         if sent < self.records.len() {
             self.sent = sent;
@@ -115,31 +115,31 @@ impl TlsState {
     }
 
     /// Bytes of the shard's output that are in records which are not sent.
-    pub fn encrypted_output_bytes(&self) -> usize {
+    pub(super) fn encrypted_output_bytes(&self) -> usize {
         self.encrypted_output_bytes
     }
 
     /// Whether the client is queued for a handshake. Its socket is not read meanwhile.
-    pub fn is_waiting(&self) -> bool {
+    pub(super) fn is_waiting(&self) -> bool {
         self.is_waiting
     }
 
     /// Whether the client is queued and its ClientHello has not been answered yet.
-    pub fn awaits_hello(&self) -> bool {
+    pub(super) fn awaits_hello(&self) -> bool {
         self.is_waiting && !self.has_answered_hello
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(super) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
     /// Whether all records are sent and no more can be made. The client has to reconnect.
-    pub fn is_send_closed(&self) -> bool {
+    pub(super) fn is_send_closed(&self) -> bool {
         self.has_encryption_failed && self.records.is_empty()
     }
 
     /// The remaining records, and close_notify. `plain` is the shard's output.
-    pub fn last_records(mut self, plain: &[u8]) -> Vec<u8> {
+    pub(super) fn last_records(mut self, plain: &[u8]) -> Vec<u8> {
         let mut records = self.records.split_off(self.sent);
         if let Some(session) = &mut self.session {
             let rest = &plain[self.encrypted_output_bytes..];
@@ -152,7 +152,7 @@ impl TlsState {
     }
 
     /// The change in memory since the last report to the shard, if it is large enough to report.
-    pub fn take_memory_change(&mut self) -> Option<isize> {
+    pub(super) fn take_memory_change(&mut self) -> Option<isize> {
         let session = if self.session.is_some() { limits::TLS_SESSION_BYTES } else { 0 };
         let memory_bytes =
             session + self.handshake_input.capacity() + self.rustls_buffered_bytes + self.records.capacity();

@@ -22,7 +22,7 @@ use std::io;
 use std::net::TcpStream;
 
 pub use buffers::Buffers;
-pub use poller::{Interest, Poller, Ready, Timer};
+pub(crate) use poller::{Interest, Poller, Ready, Timer};
 use ring::Ring;
 use ringkeeper_config::EnginePreference;
 use ringkeeper_wire::base::{ConnId, limits};
@@ -199,7 +199,7 @@ fn send_one(job: &mut Outgoing) {
 }
 
 /// Sends as many bytes as the socket has space for.
-pub fn send_from(socket: impl std::os::fd::AsFd, bytes: &[u8]) -> Sent {
+pub(crate) fn send_from(socket: impl std::os::fd::AsFd, bytes: &[u8]) -> Sent {
     let mut sent = 0;
     while sent < bytes.len() {
         match send(&socket, &bytes[sent..], SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {

@@ -119,24 +119,24 @@ fn ready(event: epoll::Event) -> Ready {
 }
 
 /// Becomes readable when its time has come.
-pub struct Timer(OwnedFd);
+pub(crate) struct Timer(OwnedFd);
 
 impl Timer {
-    pub fn new() -> io::Result<Timer> {
+    pub(crate) fn new() -> io::Result<Timer> {
         Ok(Timer(timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?))
     }
 
     /// Fires once, after `delay`, which must not be zero.
-    pub fn fire_after(&self, delay: Duration) {
+    pub(crate) fn fire_after(&self, delay: Duration) {
         self.set(delay, Duration::ZERO);
     }
 
     /// Fires periodically, as long as [`Timer::clear`] follows each time.
-    pub fn fire_every(&self, period: Duration) {
+    pub(crate) fn fire_every(&self, period: Duration) {
         self.set(period, period);
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let _ = rustix::io::read(&self.0, &mut [0; 8]);
     }
 

@@ -29,7 +29,7 @@ use super::poller::{Poller, Ready};
 use super::sends::{check_entered, finish, send_entry};
 use super::{Outgoing, Received};
 
-pub struct Ring {
+pub(super) struct Ring {
     ring: IoUring,
     pub(super) enter: Enter,
     /// The flags of each call of io_uring_enter(2).
@@ -59,7 +59,7 @@ pub struct Ring {
 
 /// io_uring_enter(2): how many entries to submit, how many completions to wait for, and flags. Tests replace it by one
 /// that behaves worse.
-pub type Enter = fn(&Submitter<'_>, u32, u32, u32) -> io::Result<usize>;
+pub(super) type Enter = fn(&Submitter<'_>, u32, u32, u32) -> io::Result<usize>;
 
 /// The length of a filled buffer, and the client's next buffer.
 #[derive(Clone, Copy)]
@@ -147,7 +147,7 @@ impl Ring {
     /// Makes a ring for the calling thread, which alone may use it, and tests it.
     ///
     /// Errors: io_uring is refused, is too old (before Linux 6.1), or fails the test.
-    pub fn open(poller: &Poller) -> io::Result<Ring> {
+    pub(super) fn open(poller: &Poller) -> io::Result<Ring> {
         let mut builder = IoUring::builder();
         builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag().setup_submit_all();
         builder.setup_cqsize(COMPLETIONS);
@@ -203,18 +203,18 @@ impl Ring {
     }
 
     /// Whether the ring has requests in the kernel, or events.
-    pub fn is_used(&self) -> bool {
+    pub(super) fn is_used(&self) -> bool {
         self.receives_in_flight > 0 || self.has_events()
     }
 
     /// Whether the client's next bytes come from the ring.
-    pub fn receives_for(&mut self, token: u64) -> bool {
+    pub(super) fn receives_for(&mut self, token: u64) -> bool {
         client(&mut self.clients, token)
             .is_some_and(|client| client.state != ReceiveState::OnEpoll || client.filled_count > 0)
     }
 
     /// The next bytes of a client that the ring [`receives_for`](Ring::receives_for).
-    pub fn take(&mut self, token: u64) -> Received<'_> {
+    pub(super) fn take(&mut self, token: u64) -> Received<'_> {
         self.reclaim();
         let Some(client) = client(&mut self.clients, token) else { return Received::Nothing };
         if client.filled_count == 0 {
@@ -235,7 +235,7 @@ impl Ring {
 
     /// A client has sent `count` bytes by epoll, and its socket is empty. If the client is busy, the ring receives for
     /// it from now on.
-    pub fn on_epoll_read(&mut self, stream: &TcpStream, token: u64, count: usize, poller: &Poller) {
+    pub(super) fn on_epoll_read(&mut self, stream: &TcpStream, token: u64, count: usize, poller: &Poller) {
         let slot = (token >> 32) as usize;
         if self.clients.len() <= slot {
             self.clients.resize(slot + 1, VACANT);
@@ -271,7 +271,7 @@ impl Ring {
     }
 
     /// Sends to all clients in `outgoing` with one call. On return each entry has its result.
-    pub fn send(&mut self, outgoing: &mut [Outgoing], poller: &Poller) {
+    pub(super) fn send(&mut self, outgoing: &mut [Outgoing], poller: &Poller) {
         let mut pending_sends = 0;
         for (number, job) in outgoing.iter_mut().enumerate() {
             if let Some(entry) = send_entry(job) {
@@ -299,7 +299,7 @@ impl Ring {
 
     /// Forgets a client. Must be called before its socket is closed, because requests in the kernel refer to the
     /// descriptor.
-    pub fn remove_client(&mut self, token: u64, poller: &Poller) {
+    pub(super) fn remove_client(&mut self, token: u64, poller: &Poller) {
         self.reclaim();
         let Some(client) = client(&mut self.clients, token) else { return };
         let client = std::mem::replace(client, VACANT);
@@ -318,7 +318,7 @@ impl Ring {
 
     /// Every `SWEEP_TICKS`, returns idle clients to epoll. Returns all clients if fewer than `BUSY_CLIENTS_MIN` are
     /// left.
-    pub fn on_tick(&mut self) {
+    pub(super) fn on_tick(&mut self) {
         self.ticks = self.ticks.wrapping_add(1);
         self.busy_epoll_clients = 0;
         if !self.ticks.is_multiple_of(SWEEP_TICKS) {
@@ -341,7 +341,7 @@ impl Ring {
     }
 
     /// Appends the ready descriptors, without waiting. Returns whether these were all.
-    pub fn poll(&mut self, poller: &mut Poller, out: &mut Vec<Ready>) -> io::Result<bool> {
+    pub(super) fn poll(&mut self, poller: &mut Poller, out: &mut Vec<Ready>) -> io::Result<bool> {
         let all = self.poll_ring(poller);
         // While the ring polls epoll, it reports when epoll has events. Otherwise epoll must be asked.
         self.poller_is_ready |= !self.polls_epoll;
@@ -350,7 +350,7 @@ impl Ring {
     }
 
     /// Blocks the thread until there are events.
-    pub fn wait(&mut self, poller: &Poller) {
+    pub(super) fn wait(&mut self, poller: &Poller) {
         if self.has_events() {
             return;
         }
@@ -364,12 +364,12 @@ impl Ring {
     }
 
     /// Whether there are events that have not been taken yet.
-    pub fn has_events(&self) -> bool {
+    pub(super) fn has_events(&self) -> bool {
         self.poller_is_ready || !self.ready.is_empty()
     }
 
     /// Appends all events that have not been taken yet, epoll's included.
-    pub fn take_events(&mut self, poller: &mut Poller, out: &mut Vec<Ready>) -> io::Result<()> {
+    pub(super) fn take_events(&mut self, poller: &mut Poller, out: &mut Vec<Ready>) -> io::Result<()> {
         // Only `wait` makes the ring watch epoll. Under load the ring always has events, so `wait` never gets that far.
         // Ask epoll directly then, or members, timers and quiet clients would starve.
         self.poller_is_ready |= !(self.polls_epoll || self.ready.is_empty());

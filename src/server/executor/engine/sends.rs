@@ -14,12 +14,12 @@ use super::{Outgoing, Sent, send_from, send_one};
 const SUBMISSIONS: u32 = 64;
 
 /// A ring that only sends.
-pub struct SendRing(IoUring);
+pub(super) struct SendRing(IoUring);
 
 impl SendRing {
     /// Returns `None` unless a send to a full socket fails immediately. If the kernel waited, one client could block
     /// all others.
-    pub fn open() -> Option<SendRing> {
+    pub(super) fn open() -> Option<SendRing> {
         static FILLING: [u8; 4096] = [0; 4096];
         let mut ring = IoUring::new(SUBMISSIONS).ok()?;
         let (ours, _theirs) = UnixStream::pair().ok()?;
@@ -33,7 +33,7 @@ impl SendRing {
     }
 
     /// On return each entry has its result.
-    pub fn send(&mut self, outgoing: &mut [Outgoing]) {
+    pub(super) fn send(&mut self, outgoing: &mut [Outgoing]) {
         for jobs in outgoing.chunks_mut(SUBMISSIONS as usize) {
             for (number, job) in jobs.iter_mut().enumerate() {
                 let Some(entry) = send_entry(job) else { continue };
@@ -59,13 +59,13 @@ fn entry(socket: i32, bytes: &[u8]) -> squeue::Entry {
 
 /// `None` if there is nothing to send.
 #[inline]
-pub fn send_entry(job: &mut Outgoing) -> Option<squeue::Entry> {
+pub(super) fn send_entry(job: &mut Outgoing) -> Option<squeue::Entry> {
     job.sent = Sent::Bytes(0);
     (job.from < job.to).then(|| entry(job.socket, &job.bytes[job.from..job.to]))
 }
 
 /// Takes the result of io_uring_enter(2).
-pub fn check_entered(result: io::Result<usize>) {
+pub(super) fn check_entered(result: io::Result<usize>) {
     match result {
         Ok(_) => {}
         // A signal has come, completions must be taken first, or memory is short for a moment.
@@ -76,7 +76,7 @@ pub fn check_entered(result: io::Result<usize>) {
 
 /// Stores the `result` of an io_uring send in `job`. A partial send or a temporary error is continued with send(2).
 #[inline]
-pub fn finish(job: &mut Outgoing, result: i32) {
+pub(super) fn finish(job: &mut Outgoing, result: i32) {
     match usize::try_from(result) {
         Ok(count) if count == job.to - job.from => job.sent = Sent::Bytes(count),
         Ok(count) => {

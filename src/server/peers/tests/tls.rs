@@ -14,7 +14,7 @@ use super::*;
 use crate::clients::keyring::Keyring;
 use crate::executor::wake::Wake;
 
-pub fn settings(key: &str) -> Settings {
+pub(super) fn settings(key: &str) -> Settings {
     let file = |name: &str| StoreFile {
         location: Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/certificates").join(name)),
         password: Secret("secret".to_owned()),
@@ -25,13 +25,13 @@ pub fn settings(key: &str) -> Settings {
 
 /// The steps of a rolling change from plaintext to TLS.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub(super) enum Stage {
     AcceptsTls,
     DialsTls,
     TlsOnly,
 }
 
-pub fn member(settings: &Settings, stage: Stage) -> Member {
+pub(super) fn member(settings: &Settings, stage: Stage) -> Member {
     detecting(settings, stage, TIMEOUT_MS)
 }
 

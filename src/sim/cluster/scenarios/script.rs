@@ -18,24 +18,24 @@ use crate::disk::BitFlip;
 use crate::failure::{Failure, violation};
 use crate::protocol::Op;
 
-pub type Script = Cluster<Replica>;
-pub type Step<T = ()> = Result<T, Failure>;
+pub(super) type Script = Cluster<Replica>;
+pub(super) type Step<T = ()> = Result<T, Failure>;
 
 /// The client that the steps control. Client 0 sends the background writes.
-pub const CLIENT: usize = 1;
+pub(super) const CLIENT: usize = 1;
 
 /// A duration longer than any run.
-pub const FOREVER_MS: u64 = FOREVER_US / 1000;
+pub(super) const FOREVER_MS: u64 = FOREVER_US / 1000;
 
-pub fn set(value: &[u8]) -> Op {
+pub(super) fn set(value: &[u8]) -> Op {
     Op::SetData { path: "/".into(), data: Some(value.into()), version: -1 }
 }
 
-pub fn reconfig(joining: String, leaving: &str) -> Op {
+pub(super) fn reconfig(joining: String, leaving: &str) -> Op {
     Op::Reconfig { joining, leaving: leaving.into(), members: None, version: -1 }
 }
 
-pub fn create(path: &str, acl: &[Acl]) -> Op {
+pub(super) fn create(path: &str, acl: &[Acl]) -> Op {
     Op::Create { code: 1, path: path.into(), data: None, acl: Some(acl.into()), flags: 0, ttl: 0 }
 }
 

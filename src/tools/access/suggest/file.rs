@@ -12,7 +12,7 @@ use crate::shell::text::{sanitize, span};
 
 /// `missing` has a sentence for each member whose requests are unknown. Only these sentences need sanitizing, because
 /// the names in the suggestion's remarks and warnings are already quoted.
-pub fn text(suggestion: &Suggestion, evidence: &Evidence, missing: &[String]) -> String {
+pub(super) fn text(suggestion: &Suggestion, evidence: &Evidence, missing: &[String]) -> String {
     let [observed, unchanged] = [evidence.observed_ms, evidence.unchanged_ms].map(|it| span(Duration::from_millis(it)));
     let mut lines = vec![
         "# Suggested by `ringkeeper access suggest`. It contains password hashes, so let only the server's user read it.".to_owned(),

@@ -17,7 +17,7 @@ use super::subtrees::{Chooser, is_at_or_below};
 use super::uses::{Use, Uses, display, list_some};
 
 #[derive(Default)]
-pub struct Rule {
+pub(super) struct Rule {
     /// The permissions of each identity.
     pub entries: BTreeMap<Id, i32>,
     /// Comments that need no decision.
@@ -25,7 +25,7 @@ pub struct Rule {
     pub warnings: BTreeSet<String>,
 }
 
-pub struct Suggestion {
+pub(super) struct Suggestion {
     pub users: Option<BTreeMap<String, String>>,
     pub rules: BTreeMap<String, Rule>,
     /// The warnings that concern no single rule.
@@ -33,11 +33,11 @@ pub struct Suggestion {
 }
 
 impl Suggestion {
-    pub fn warning_count(&self) -> usize {
+    pub(super) fn warning_count(&self) -> usize {
         self.warnings.len() + self.rules.values().map(|it| it.warnings.len()).sum::<usize>()
     }
 
-    pub fn access_rules(&self) -> AccessRules {
+    pub(super) fn access_rules(&self) -> AccessRules {
         let entries =
             |rule: &Rule| rule.entries.iter().map(|(id, perms)| Acl { perms: *perms, id: id.clone() }).collect();
         AccessRules::new(self.users.clone(), self.rules.iter().map(|(path, it)| (path.clone(), entries(it))).collect())
@@ -70,7 +70,7 @@ struct Builder<'a> {
     suggestion: Suggestion,
 }
 
-pub fn suggest(evidence: &Evidence) -> Suggestion {
+pub(super) fn suggest(evidence: &Evidence) -> Suggestion {
     let mut builder = Builder::keeping_rules(evidence);
     let mut uses = Uses::of(evidence, builder.suggestion.users.as_ref());
     builder.suggestion.warnings.append(&mut uses.warnings);

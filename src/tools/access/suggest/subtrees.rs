@@ -33,14 +33,14 @@ impl<'a> Visit<'a> {
     }
 }
 
-pub struct Chooser<'a> {
+pub(super) struct Chooser<'a> {
     visits: BTreeMap<&'a str, BTreeMap<&'a Id, Visit<'a>>>,
     /// The paths that have a rule already.
     listed: BTreeSet<String>,
     znodes: &'a BTreeMap<String, Option<Znode>>,
 }
 
-pub fn is_at_or_below(path: &str, top: &str) -> bool {
+pub(super) fn is_at_or_below(path: &str, top: &str) -> bool {
     path == top || path::is_below(path.as_bytes(), top.as_bytes())
 }
 
@@ -53,7 +53,7 @@ fn is_generated(child: &str) -> bool {
 }
 
 impl<'a> Chooser<'a> {
-    pub fn new(
+    pub(super) fn new(
         uses: &'a BTreeMap<Id, Vec<Use>>,
         listed: impl Iterator<Item = &'a str>,
         znodes: &'a BTreeMap<String, Option<Znode>>,
@@ -76,7 +76,7 @@ impl<'a> Chooser<'a> {
 
     /// The roots of the identity's subtrees. Outside them, it has used only their ancestors, `/`, and sequential
     /// children of `/`.
-    pub fn subtrees_of(&self, id: &Id) -> Vec<&'a str> {
+    pub(super) fn subtrees_of(&self, id: &Id) -> Vec<&'a str> {
         let of_root = self.visits.get("/").and_then(|all| all.get(id)).into_iter().flat_map(|it| &it.children);
         let is_sequential = |path: &str| self.visits[path][id].actions.contains(&Action::CreateSequential);
         let (mut tops, mut next) = (Vec::new(), Vec::from_iter(of_root.copied().filter(|it| !is_sequential(it))));
@@ -90,13 +90,13 @@ impl<'a> Chooser<'a> {
     }
 
     /// Whether the identity's paths below `top` were merged, so that nobody knows which children it has used.
-    pub fn is_merged(&self, id: &Id, top: &str) -> bool {
+    pub(super) fn is_merged(&self, id: &Id, top: &str) -> bool {
         self.visits[top][id].is_subtree
     }
 
     /// The existing children of `top` that may be somebody else's: neither the identity nor a client that shares a child
     /// with it has used them. Generated names are left out if the identity generates names there.
-    pub fn foreign_children(&self, id: &Id, top: &str) -> Vec<String> {
+    pub(super) fn foreign_children(&self, id: &Id, top: &str) -> Vec<String> {
         let (all, own) = (&self.visits[top], &self.visits[top][id]);
         let peers = all.values().filter(|it| !it.children.is_disjoint(&own.children));
         let used = BTreeSet::from_iter(peers.flat_map(|it| it.children.iter().copied()));

@@ -13,7 +13,7 @@ use ringkeeper_wire::base::{Acl, Id, Perms, path};
 const SEQUENCE_NUMBER: &str = "0000000000";
 
 #[derive(Clone, Debug)]
-pub struct Use {
+pub(super) struct Use {
     pub path: String,
     /// The client has also used unknown paths below `path`.
     pub is_subtree: bool,
@@ -24,29 +24,29 @@ pub struct Use {
 }
 
 impl Use {
-    pub fn is_below(&self, other: &Use) -> bool {
+    pub(super) fn is_below(&self, other: &Use) -> bool {
         path::is_below(self.path.as_bytes(), other.path.as_bytes())
     }
 
-    pub fn is_write(&self) -> bool {
+    pub(super) fn is_write(&self) -> bool {
         !matches!(self.action, Action::Read | Action::Exists | Action::ReadAcl)
     }
 }
 
 #[derive(Default)]
-pub struct Uses {
+pub(super) struct Uses {
     pub by_identity: BTreeMap<Id, Vec<Use>>,
     pub warnings: BTreeSet<String>,
 }
 
 /// An identity for a comment: quoted, and without a hash.
-pub fn display(id: &Id) -> String {
+pub(super) fn display(id: &Id) -> String {
     let name = id.id.split_once(':').filter(|_| id.scheme == "digest").map_or(&*id.id, |(user, _)| user);
     write::quoted(&format!("{}:{name}", id.scheme))
 }
 
 /// The first few names, for a comment.
-pub fn list_some(names: Vec<String>) -> String {
+pub(super) fn list_some(names: Vec<String>) -> String {
     const LISTED_MAX: usize = 5;
     match names.split_at_checked(LISTED_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
@@ -86,7 +86,7 @@ fn best_login(row: &Row, users: Option<&BTreeMap<String, String>>) -> Option<Id>
 }
 
 impl Uses {
-    pub fn of(evidence: &Evidence, users: Option<&BTreeMap<String, String>>) -> Uses {
+    pub(super) fn of(evidence: &Evidence, users: Option<&BTreeMap<String, String>>) -> Uses {
         let mut uses = Uses::default();
         evidence.rows.iter().for_each(|row| uses.add(row, users));
         uses.warn_of_shared_identities(evidence, users);

@@ -29,7 +29,7 @@ use crate::operate::{comma_separated, with_progress};
 const QUORUM_WAIT: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Debug, Args)]
-pub struct SetArgs {
+pub(super) struct SetArgs {
     /// The server.N lines, as for `add`. One argument may hold several lines, separated by spaces.
     #[arg(required = true, value_delimiter = ' ', value_parser = parse_line)]
     lines: Vec<Member>,
@@ -53,7 +53,7 @@ fn parse_pod_count(text: &str) -> Result<usize, std::num::ParseIntError> {
     if text.starts_with("$(") { Ok(0) } else { text.parse() }
 }
 
-pub fn run(wanted: &SetArgs, args: &MemberArgs, ensemble: &mut EnsembleClient) -> Outcome {
+pub(super) fn run(wanted: &SetArgs, args: &MemberArgs, ensemble: &mut EnsembleClient) -> Outcome {
     if wanted.running_pods.is_some_and(|count| count <= wanted.lines.len()) {
         outln!("{UNCHANGED}: no pod is being removed");
         return Ok(());

@@ -20,7 +20,7 @@ use crate::shell::text::plural;
 use crate::shell::walk::Visit;
 
 #[derive(Debug, Args)]
-pub struct Diff {
+pub(crate) struct Diff {
     /// PATH, zk://HOST:PORT/PATH, dir:DIRECTORY or json:FILE (json:- is standard input); with --at, a PATH
     source: String,
     /// Same forms as SOURCE [default with --at: the current state of SOURCE]
@@ -33,7 +33,7 @@ pub struct Diff {
     when: When,
 }
 
-pub fn diff(shell: &Shell, args: &Diff) -> Outcome {
+pub(crate) fn diff(shell: &Shell, args: &Diff) -> Outcome {
     let target = args.target.as_ref().unwrap_or(&args.source).clone();
     let ends = CopyArgs { source: args.source.clone(), target, no_acl: args.no_acl };
     if args.when.is_past() {

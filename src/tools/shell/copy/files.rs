@@ -20,7 +20,7 @@ use crate::shell::{paths, signals};
 const VALUE_FILE_NAME: &str = ".znode";
 const RESERVED_NAMES: [&str; 2] = [VALUE_FILE_NAME, ".git"];
 
-pub fn read(root: &Path) -> Outcome<Subtree> {
+pub(super) fn read(root: &Path) -> Outcome<Subtree> {
     let mut tree = Subtree::new();
     let mut to_visit = Vec::from_iter(root.try_exists().about(root.display())?.then(|| "/".to_owned()));
     while let Some(path) = to_visit.pop() {
@@ -53,7 +53,7 @@ fn children(directory: &Path, parent: &str) -> Outcome<Vec<String>> {
     Ok(found)
 }
 
-pub fn write(root: &Path, plan: &Plan<'_>) -> Outcome {
+pub(super) fn write(root: &Path, plan: &Plan<'_>) -> Outcome {
     if let Some((path, _)) = plan.iter().find(|(path, _)| !is_storable(root, path)) {
         return Err(Kind::Other.because(format!("a directory cannot hold {path}; copy to json:FILE")));
     }
@@ -109,7 +109,7 @@ fn write_value(file: &Path, value: &[u8]) -> io::Result<()> {
     }
 }
 
-pub fn create_private(file: &Path) -> io::Result<File> {
+pub(super) fn create_private(file: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(file)
 }
 

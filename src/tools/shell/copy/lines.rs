@@ -69,7 +69,7 @@ impl InspectConverter {
 }
 
 /// Reads `file`, or standard input if it is `None`.
-pub fn read(file: Option<&Path>) -> Outcome<Subtree> {
+pub(super) fn read(file: Option<&Path>) -> Outcome<Subtree> {
     match file {
         Some(file) => parse(BufReader::new(File::open(file).about(file.display())?)).about(file.display()),
         None => parse(io::stdin().lock()).about("standard input"),
@@ -111,7 +111,7 @@ fn parse(source: impl BufRead) -> Outcome<Subtree> {
 }
 
 /// Writes `file`, or standard output if it is `None`. A regular file is replaced atomically.
-pub fn write(file: Option<&Path>, tree: &Subtree) -> Outcome {
+pub(super) fn write(file: Option<&Path>, tree: &Subtree) -> Outcome {
     let Some(file) = file else { return Ok(print(ringkeeper_sys::output::Stream, tree)?) };
     // Write through a link, a pipe or a device, instead of replacing it.
     if file.symlink_metadata().is_ok_and(|found| !found.is_file()) {

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use clap::Args;
-pub use compare::{Diff, diff};
+pub(super) use compare::{Diff, diff};
 use plan::{CopyNode, CopyStep, Plan, Subtree, plan};
 use ringkeeper_client::{Client, Options};
 use ringkeeper_wire::base::path;
@@ -29,7 +29,7 @@ use crate::error::{Explain, Outcome};
 const SHOWN_MAX: usize = 10;
 
 #[derive(Debug, Args)]
-pub struct CopyArgs {
+pub(crate) struct CopyArgs {
     /// PATH, zk://HOST:PORT/PATH, dir:DIRECTORY or json:FILE (json:- is standard input or output)
     source: String,
     /// Same forms as SOURCE
@@ -133,7 +133,7 @@ fn resolve_target(source: &Location, target: &str) -> Outcome<String> {
     Ok(format!("{target}{name}"))
 }
 
-pub fn cp(shell: &Shell, args: &CopyArgs, is_recursive: bool) -> Outcome {
+pub(super) fn cp(shell: &Shell, args: &CopyArgs, is_recursive: bool) -> Outcome {
     let walk_options = WalkOptions { depth: (!is_recursive).then_some(0), ..args.walk_options() };
     let source = Location::open(shell, &args.source)?;
     let tree = source.read_existing(walk_options)?;
@@ -149,7 +149,7 @@ pub fn cp(shell: &Shell, args: &CopyArgs, is_recursive: bool) -> Outcome {
     )
 }
 
-pub fn sync(shell: &Shell, args: &CopyArgs) -> Outcome {
+pub(super) fn sync(shell: &Shell, args: &CopyArgs) -> Outcome {
     let (source, target) = (Location::open(shell, &args.source)?, Location::open(shell, &args.target)?);
     if source.is_below(&target) {
         return Err(
@@ -244,7 +244,7 @@ fn summary(steps: &Plan<'_>) -> String {
     format!("{new} new, {} changed, {gone} deleted", steps.len() - new - gone)
 }
 
-pub fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
+pub(super) fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
     if [source, target].iter().any(|end| matches!(end.split_once(':'), Some(("zk" | "dir" | "json", _)))) {
         return Err(Kind::Usage.because("mv works only within one ensemble; use cp -r, then rm -r"));
     }

@@ -6,10 +6,10 @@ use ringkeeper_history::undo::{Edit, Node, compare};
 use ringkeeper_wire::base::{Acl, Stat};
 
 /// The znodes by their relative paths, with `/` for the subtree's root. Empty if the root does not exist.
-pub type Subtree = BTreeMap<String, CopyNode>;
+pub(super) type Subtree = BTreeMap<String, CopyNode>;
 
 #[derive(Default)]
-pub struct CopyNode {
+pub(super) struct CopyNode {
     pub data: Option<Vec<u8>>,
     /// Empty if it is not known.
     pub acl: Vec<Acl>,
@@ -18,11 +18,11 @@ pub struct CopyNode {
 }
 
 impl CopyNode {
-    pub fn bytes(&self) -> &[u8] {
+    pub(super) fn bytes(&self) -> &[u8] {
         self.data.as_deref().unwrap_or_default()
     }
 
-    pub fn is_ephemeral(&self) -> bool {
+    pub(super) fn is_ephemeral(&self) -> bool {
         self.stat.ephemeral_owner.0 != 0
     }
 }
@@ -47,7 +47,7 @@ impl Node for CopyNode {
     }
 }
 
-pub enum CopyStep<'a> {
+pub(super) enum CopyStep<'a> {
     Create(&'a CopyNode),
     Set { old: &'a CopyNode, new: &'a CopyNode },
     SetAcl { old: &'a CopyNode, new: &'a CopyNode },
@@ -55,7 +55,7 @@ pub enum CopyStep<'a> {
 }
 
 impl CopyStep<'_> {
-    pub fn verb(&self) -> &'static str {
+    pub(super) fn verb(&self) -> &'static str {
         match self {
             CopyStep::Create(_) => "create",
             CopyStep::Set { .. } => "set",
@@ -66,11 +66,11 @@ impl CopyStep<'_> {
 }
 
 /// Steps with their paths, in an order in which they can be taken.
-pub type Plan<'a> = Vec<(&'a str, CopyStep<'a>)>;
+pub(super) type Plan<'a> = Vec<(&'a str, CopyStep<'a>)>;
 
 /// The steps that turn `old` into `new`. Ephemeral znodes belong to their sessions: they are not copied, changed or
 /// deleted, and their parents stay.
-pub fn plan<'a>(old: &'a Subtree, new: &'a Subtree) -> Plan<'a> {
+pub(super) fn plan<'a>(old: &'a Subtree, new: &'a Subtree) -> Plan<'a> {
     let by_path = |tree: &'a Subtree| tree.iter().map(|(path, node)| (path.as_str(), node)).collect();
     let mut steps = Plan::new();
     // The empty lists mean that neither side has unreadable subtrees.

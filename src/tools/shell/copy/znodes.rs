@@ -11,7 +11,7 @@ use crate::shell::paths::{join, within};
 use crate::shell::walk::{Visit, Walk, WalkOptions};
 use crate::shell::{acl, batch};
 
-pub fn read(client: &Client, root: &str, walk_options: WalkOptions) -> Outcome<Subtree> {
+pub(super) fn read(client: &Client, root: &str, walk_options: WalkOptions) -> Outcome<Subtree> {
     let entry = |Visit { path, data, acl, stat, .. }| {
         (within(root, &path).unwrap_or(&path).to_owned(), CopyNode { data, acl, stat })
     };
@@ -25,7 +25,7 @@ pub fn read(client: &Client, root: &str, walk_options: WalkOptions) -> Outcome<S
 }
 
 /// Converts all steps except setACL into operations of a multi. Each fails if its znode has changed since it was read.
-pub fn changes(root: &str, plan: &Plan<'_>) -> Vec<Change> {
+pub(super) fn changes(root: &str, plan: &Plan<'_>) -> Vec<Change> {
     let change = |path: String, step: &CopyStep<'_>| match step {
         CopyStep::Create(entry) => {
             let acl = if entry.acl.is_empty() { OPEN_ACL.to_vec() } else { entry.acl.clone() };
@@ -38,7 +38,7 @@ pub fn changes(root: &str, plan: &Plan<'_>) -> Vec<Change> {
     plan.iter().filter_map(|(path, step)| change(join(root, path), step)).collect()
 }
 
-pub fn write(client: &Client, root: &str, plan: &Plan<'_>) -> Outcome {
+pub(super) fn write(client: &Client, root: &str, plan: &Plan<'_>) -> Outcome {
     batch::make_parents(client, root)?;
     batch::apply(client, &changes(root, plan))?;
     let lists = plan.iter().filter_map(|(path, step)| match step {
@@ -50,7 +50,7 @@ pub fn write(client: &Client, root: &str, plan: &Plan<'_>) -> Outcome {
 
 /// Fails if an ACL of the source is incomplete. For a client without the ADMIN permission, a server replaces password
 /// hashes with `x`. No password would match a copy of such an entry.
-pub fn check_acls(tree: &Subtree) -> Outcome {
+pub(super) fn check_acls(tree: &Subtree) -> Outcome {
     let is_hidden =
         |entry: &CopyNode| entry.acl.iter().any(|acl| acl.id.scheme == "digest" && acl.id.id.ends_with(":x"));
     match tree.iter().find(|(_, entry)| !entry.is_ephemeral() && is_hidden(entry)) {
@@ -63,7 +63,7 @@ pub fn check_acls(tree: &Subtree) -> Outcome {
 /// Refuses a copy that may make a value readable to more clients. `old` is the current target. There are two cases:
 /// - A target znode exists with another ACL than its source, and the command may not change ACLs (`sets_acls`).
 /// - A new znode would be open to all because its source has no ACL, as with a file, but its parent is protected.
-pub fn check_exposure(client: &Client, root: &str, old: &Subtree, plan: &Plan<'_>, sets_acls: bool) -> Outcome {
+pub(super) fn check_exposure(client: &Client, root: &str, old: &Subtree, plan: &Plan<'_>, sets_acls: bool) -> Outcome {
     let is_protected = |below: &str| match path::parent(below) {
         Some(parent) => Ok(old.get(parent).is_some_and(|parent| parent.acl != OPEN_ACL)),
         None => is_protected_above(client, root),
@@ -83,7 +83,7 @@ pub fn check_exposure(client: &Client, root: &str, old: &Subtree, plan: &Plan<'_
 
 /// Fails if the parent of `root` is missing and would be created below a protected znode. Missing parents are created
 /// with an open ACL, so anybody could then delete or replace the copy.
-pub fn check_parent(client: &Client, root: &str) -> Outcome {
+pub(super) fn check_parent(client: &Client, root: &str) -> Outcome {
     let Some(parent) = path::parent(root) else { return Ok(()) };
     if client.stat(parent, false).found() == Ok(None) && is_protected_above(client, parent)? {
         return Err(Kind::Usage.because(format!("{parent} would be open to all, unlike its parent; create it first")));

@@ -42,13 +42,13 @@ const GUARD_NAME: &str = "lock-guard";
 /// When the job gets SIGTERM and SIGKILL, unless later deadlines replace these. They are microseconds of the clock
 /// that all processes share.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub struct Deadlines {
+pub(super) struct Deadlines {
     terminate_at: u64,
     kill_at: u64,
 }
 
 impl Deadlines {
-    pub fn new(terminate_at: Instant, kill_at: Instant) -> Deadlines {
+    pub(super) fn new(terminate_at: Instant, kill_at: Instant) -> Deadlines {
         Deadlines { terminate_at: terminate_at.0, kill_at: kill_at.0 }
     }
 }
@@ -85,7 +85,7 @@ enum Ending {
 }
 
 /// How a job has ended. None of its processes remains.
-pub enum End {
+pub(super) enum End {
     /// The result of the program.
     Program(Outcome),
     /// The job was stopped at its deadlines.
@@ -93,7 +93,7 @@ pub enum End {
 }
 
 /// Dropping it kills what remains of the job, and waits for that.
-pub struct Job {
+pub(super) struct Job {
     program_name: String,
     guard: process::Child,
     orders: UnixStream,
@@ -107,7 +107,7 @@ pub struct Job {
 }
 
 impl Job {
-    pub fn start(program: &[String], variables: &[(&str, &str)], deadlines: Deadlines) -> Outcome<Job> {
+    pub(super) fn start(program: &[String], variables: &[(&str, &str)], deadlines: Deadlines) -> Outcome<Job> {
         let signals = signals::with_senders()?;
         signals::check()?;
         let is_at_terminal = io::stdin().is_terminal();
@@ -141,12 +141,12 @@ impl Job {
         })
     }
 
-    pub fn extend(&mut self, deadlines: Deadlines) {
+    pub(super) fn extend(&mut self, deadlines: Deadlines) {
         send(&mut self.orders, &Order::Extend(deadlines));
     }
 
     /// Forwards the shell's signals to the job. Returns its end once all of its processes have exited.
-    pub fn poll(&mut self) -> Option<End> {
+    pub(super) fn poll(&mut self) -> Option<End> {
         for signal in self.signals.pending() {
             self.user_asked_to_stop = true;
             let is_ctrl_c = self.is_at_terminal && signal.si_signo == libc::SIGINT && signal.si_code == libc::SI_KERNEL;

@@ -34,13 +34,13 @@ fn parent_in(stat: &[u8]) -> Option<Pid> {
     Pid::from_raw(fields.split_whitespace().nth(1)?.parse().ok()?)
 }
 
-pub fn children() -> io::Result<Vec<Pid>> {
+pub(super) fn children() -> io::Result<Vec<Pid>> {
     Ok(Tree::read()?.take_children(getpid()))
 }
 
 /// Parents come before their children. So a signal reaches a script before its current command ends, and the script
 /// does not start its next command.
-pub fn descendants() -> Vec<Pid> {
+pub(super) fn descendants() -> Vec<Pid> {
     let Ok(mut tree) = Tree::read() else { return Vec::new() };
     let (mut found, mut visited) = (tree.take_children(getpid()), 0);
     while let Some(&parent) = found.get(visited) {
@@ -51,7 +51,7 @@ pub fn descendants() -> Vec<Pid> {
 }
 
 /// Kills the children of this subreaper until only `spared` remain. Their descendants become its children in turn.
-pub fn kill_and_reap_all_but(spared: &[Pid]) {
+pub(super) fn kill_and_reap_all_but(spared: &[Pid]) {
     loop {
         let mut doomed = children().unwrap_or_default();
         doomed.retain(|pid| !spared.contains(pid));

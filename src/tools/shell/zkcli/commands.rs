@@ -11,7 +11,7 @@ use super::print::{err, out};
 use super::syntax::{self, Call};
 use super::{ZkCli, members, quotas, znodes};
 
-pub struct Command {
+pub(super) struct Command {
     pub name: &'static str,
     pub synopsis: &'static str,
     /// The option names, separated by spaces. An option that takes a value ends with a colon.
@@ -19,7 +19,7 @@ pub struct Command {
     pub action: Action,
 }
 
-pub enum Action {
+pub(super) enum Action {
     /// The action needs no session, and gets the command's first argument.
     Local(fn(&mut ZkCli, Option<&str>) -> Outcome),
     /// The action needs a session.
@@ -37,7 +37,7 @@ const ADD_WATCH: &str =
 const RECONFIG: &str = "[-s] [-v version] [[-file path] | [-members serverID=host:port1:port2;port3[,...]*]] | \
                         [-add serverId=host:port1:port2;port3[,...]]* [-remove serverId[,...]*]";
 
-pub static COMMANDS: &[Command] = &[
+pub(super) static COMMANDS: &[Command] = &[
     row("addWatch", ADD_WATCH, "m:", Both(znodes::add_watch)),
     row("addauth", "scheme auth", "", Remote(add_auth)),
     row("close", "", "", Both(close)),
@@ -69,7 +69,7 @@ pub static COMMANDS: &[Command] = &[
 ];
 
 impl Command {
-    pub fn usage(&self) -> String {
+    pub(super) fn usage(&self) -> String {
         let options = match self.name {
             "get" => {
                 "\n -b   Output data in base64 format\n -s   Print znode stats additionally\
@@ -86,7 +86,7 @@ impl Command {
 }
 
 /// The names and synopses of the commands, for tab completion.
-pub fn grammar() -> clap::Command {
+pub(super) fn grammar() -> clap::Command {
     let one = |command: &Command| clap::Command::new(command.name).about(command.synopsis);
     clap::Command::new("zkCli.sh").subcommands(COMMANDS.iter().map(one))
 }

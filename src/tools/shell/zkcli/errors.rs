@@ -5,9 +5,9 @@ use std::str::FromStr;
 use ringkeeper_client::Error;
 use ringkeeper_wire::base::{ErrorCode, path};
 
-pub type Outcome<T = ()> = Result<T, CliError>;
+pub(super) type Outcome<T = ()> = Result<T, CliError>;
 
-pub struct CliError {
+pub(super) struct CliError {
     pub text: String,
     pub exit_code: u8,
     /// No further command is read.
@@ -22,23 +22,23 @@ impl<T: Into<String>> From<T> for CliError {
 
 impl CliError {
     /// Imitates an exception that Apache's shell does not catch. It terminates the shell.
-    pub fn uncaught_exception(class: &str, text: &str) -> CliError {
+    pub(super) fn uncaught_exception(class: &str, text: &str) -> CliError {
         CliError { is_fatal: true, ..format!("Exception in thread \"main\" java.{class}: {text}").into() }
     }
 
-    pub fn of_options(class: &str, text: &str) -> CliError {
+    pub(super) fn of_options(class: &str, text: &str) -> CliError {
         format!("org.apache.commons.cli.{class}Exception: {text}").into()
     }
 }
 
-pub fn number<T: FromStr>(text: &str) -> Outcome<T> {
+pub(super) fn number<T: FromStr>(text: &str) -> Outcome<T> {
     text.parse().map_err(|_| {
         CliError::uncaught_exception("lang.NumberFormatException", &format!("For input string: \"{text}\""))
     })
 }
 
 /// Parses like Java's `Integer.decode`: hexadecimal after `0x` or `#`, and octal after `0`.
-pub fn number_in_any_radix(text: &str) -> Outcome<i32> {
+pub(super) fn number_in_any_radix(text: &str) -> Outcome<i32> {
     let wrong = |why: &str| CliError::uncaught_exception("lang.NumberFormatException", why);
     let (sign, rest) = text.split_at(usize::from(text.starts_with(['-', '+'])));
     let (digits, radix) = match ["0x", "0X", "#"].into_iter().find_map(|mark| rest.strip_prefix(mark)) {
@@ -54,7 +54,7 @@ pub fn number_in_any_radix(text: &str) -> Outcome<i32> {
     i32::from_str_radix(&text, radix).map_err(|_| wrong(&format!("For input string: \"{text}\" under radix {radix}")))
 }
 
-pub trait OrCliError<T> {
+pub(super) trait OrCliError<T> {
     /// Converts an error to zkCli's message. `path` is empty if the request has no path.
     fn or_cli_error(self, path: &str) -> Outcome<T>;
 }
@@ -73,7 +73,7 @@ impl<T> OrCliError<T> for Result<T, Error> {
 }
 
 /// zkCli's own message for the errors that it handles. `None` for the others. The odd spaces and spelling are Apache's.
-pub fn handled_message(error: &Error, path: &str) -> Option<String> {
+pub(super) fn handled_message(error: &Error, path: &str) -> Option<String> {
     use ErrorCode::*;
     const BUSY: &str = "Another reconfiguration is in progress -- concurrent reconfigs not supported (yet)";
     const NO_QUORUM: &str = "No quorum of new config is connected and up-to-date with the leader of last commmitted config - \
@@ -98,7 +98,7 @@ pub fn handled_message(error: &Error, path: &str) -> Option<String> {
 }
 
 /// The message of Java's KeeperException.
-pub fn exception(error: &Error, path: &str) -> String {
+pub(super) fn exception(error: &Error, path: &str) -> String {
     use ErrorCode::*;
     let name = match error {
         Error::Unreachable(_) | Error::ConnectionLoss | Error::Protocol(_) => "ConnectionLoss",
@@ -118,7 +118,7 @@ pub fn exception(error: &Error, path: &str) -> String {
 }
 
 /// Java's client checks a path before it sends it.
-pub fn check_path(text: &str) -> Outcome<&str> {
+pub(super) fn check_path(text: &str) -> Outcome<&str> {
     let names = match text.strip_prefix('/') {
         None if text.is_empty() => return Err("Path length must be > 0".into()),
         None => return Err("Path must start with / character".into()),

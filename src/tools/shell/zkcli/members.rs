@@ -11,7 +11,7 @@ use super::syntax::Call;
 use super::znodes::stat_if_asked;
 use crate::shell::installation::read_properties;
 
-pub fn config(client: &Client, call: &Call) -> Outcome {
+pub(super) fn config(client: &Client, call: &Call) -> Outcome {
     let node = client.config(call.has_option("w")).wait().or_cli_error(path::CONFIG)?;
     let text = String::from_utf8_lossy(node.data.as_deref().unwrap_or(b"null"));
     if call.has_option("c") {
@@ -24,7 +24,7 @@ pub fn config(client: &Client, call: &Call) -> Outcome {
     stat_if_asked(call, &node.stat)
 }
 
-pub fn reconfig(client: &Client, call: &Call) -> Outcome {
+pub(super) fn reconfig(client: &Client, call: &Call) -> Outcome {
     const MIXED: &str = "Can't use -file or -members together with -add or -remove (mixing incremental and \
                          non-incremental modes is not allowed)";
     const BOTH: &str = "Can't use -file and -members together (conflicting non-incremental modes)";

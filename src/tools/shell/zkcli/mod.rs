@@ -83,7 +83,7 @@ impl StartOptions {
     }
 }
 
-pub fn run(installation: Installation, mut words: &[String]) -> ExitCode {
+pub(super) fn run(installation: Installation, mut words: &[String]) -> ExitCode {
     let mut cli = ZkCli {
         installation,
         start: StartOptions::take(&mut words),

@@ -4,10 +4,10 @@ use ringkeeper_client::{Error, Event, State};
 use ringkeeper_sys::process::local_time;
 use ringkeeper_wire::base::Stat;
 
-pub use crate::shell::installation::{err, out};
+pub(super) use crate::shell::installation::{err, out};
 use crate::shell::text::hex_and_ascii;
 
-pub fn stat(stat: &Stat) {
+pub(super) fn stat(stat: &Stat) {
     let [ctime, mtime] = [stat.ctime, stat.mtime].map(|time| local_time(time, c"%a %b %d %H:%M:%S %Z %Y"));
     let Stat { czxid, mzxid, pzxid, cversion, version, aversion, ephemeral_owner, data_length, num_children, .. } =
         stat;
@@ -18,7 +18,7 @@ pub fn stat(stat: &Stat) {
     ));
 }
 
-pub fn hex_dump(bytes: &[u8]) -> String {
+pub(super) fn hex_dump(bytes: &[u8]) -> String {
     if bytes.is_empty() {
         return String::new();
     }
@@ -29,7 +29,7 @@ pub fn hex_dump(bytes: &[u8]) -> String {
     format!("         +{wide}+\n         |{columns} |\n{rule}\n{}\n{rule}", rows.join("\n"))
 }
 
-pub fn event(event: &Event, has_sasl: bool) {
+pub(super) fn event(event: &Event, has_sasl: bool) {
     let states: &[&str] = match event {
         Event::Node { kind, path, zxid } => return watched("SyncConnected", &format!("{kind:?}"), path, zxid.0),
         Event::State(State::Connected) if has_sasl => &["SyncConnected", "SaslAuthenticated"],
@@ -42,6 +42,6 @@ pub fn event(event: &Event, has_sasl: bool) {
     states.iter().for_each(|state| watched(state, "None", "null", -1));
 }
 
-pub fn watched(state: &str, kind: &str, path: &str, zxid: i64) {
+pub(super) fn watched(state: &str, kind: &str, path: &str, zxid: i64) {
     out(format!("\nWATCHER::\n\nWatchedEvent state:{state} type:{kind} path:{path} zxid: {zxid}"));
 }

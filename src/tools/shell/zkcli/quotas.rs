@@ -73,7 +73,7 @@ fn exists(client: &Client, path: &str) -> Outcome<bool> {
     Ok(client.stat(check_path(path)?, false).found().or_cli_error(path)?.is_some())
 }
 
-pub fn list(client: &Client, call: &Call) -> Outcome {
+pub(super) fn list(client: &Client, call: &Call) -> Outcome {
     let path = call.argument(0)?;
     err(format!("absolute path is {QUOTA}{path}{LIMITS}"));
     let read = |leaf| QuotaValues::read(client, &format!("{QUOTA}{path}{leaf}"));
@@ -84,7 +84,7 @@ pub fn list(client: &Client, call: &Call) -> Outcome {
     Ok(())
 }
 
-pub fn set(client: &Client, call: &Call) -> Outcome {
+pub(super) fn set(client: &Client, call: &Call) -> Outcome {
     const MISSING: &str =
         "Missing required option: [-n num soft quota, -b bytes soft quota, -N num hard quota, -B bytes hard quota]";
     let (option, value) = call.choice().ok_or_else(|| CliError::of_options("MissingOption", MISSING))?;
@@ -155,7 +155,7 @@ fn set_limit(client: &Client, path: &str, option: &str, value: i64) -> Outcome {
 }
 
 /// With an option, clears that one limit. Without one, deletes the quota's znodes, and the parents that become empty.
-pub fn delete(client: &Client, call: &Call) -> Outcome {
+pub(super) fn delete(client: &Client, call: &Call) -> Outcome {
     let (choice, path) = (call.choice(), call.argument(0)?);
     let limits_path = format!("{QUOTA}{path}{LIMITS}");
     match (QuotaValues::read(client, &limits_path)?, choice) {

@@ -11,7 +11,7 @@ use super::print::err;
 /// An opening quote without a closing one is dropped: `get "a` gives `get` and `a`. The exception is a quote after
 /// spaces that no earlier word has consumed, as at the start of a line. The last space and the quote then stay in the
 /// word.
-pub fn split(line: &str) -> Vec<String> {
+pub(super) fn split(line: &str) -> Vec<String> {
     let (mut words, mut rest) = (Vec::new(), line);
     while !rest.is_empty() {
         let spaces = rest.len() - rest.trim_ascii_start().len();
@@ -34,7 +34,7 @@ pub fn split(line: &str) -> Vec<String> {
 }
 
 /// A command with its options and arguments.
-pub struct Call {
+pub(super) struct Call {
     command: &'static Command,
     options: Vec<(String, String)>,
     pub arguments: Vec<String>,
@@ -42,7 +42,7 @@ pub struct Call {
 
 impl Call {
     /// `words` begin with the command's name.
-    pub fn parse(command: &'static Command, words: &[String]) -> Outcome<Call> {
+    pub(super) fn parse(command: &'static Command, words: &[String]) -> Outcome<Call> {
         let name = command.name;
         // `close` and `whoami` ignore all options and arguments.
         let call = Call::read(command, if matches!(name, "close" | "whoami") { &words[..0] } else { &words[1..] })?;
@@ -98,16 +98,16 @@ impl Call {
         all.find(|(name, _)| text == *name || name.len() == 1 && text.starts_with(name))
     }
 
-    pub fn value(&self, option: &str) -> Option<&str> {
+    pub(super) fn value(&self, option: &str) -> Option<&str> {
         self.options.iter().find(|(name, _)| name == option).map(|(_, value)| value.as_str())
     }
 
-    pub fn has_option(&self, option: &str) -> bool {
+    pub(super) fn has_option(&self, option: &str) -> bool {
         self.value(option).is_some()
     }
 
     /// The first option and its value. This is for `setquota` and `delquota`, which accept only one of their options.
-    pub fn choice(&self) -> Option<(&str, &str)> {
+    pub(super) fn choice(&self) -> Option<(&str, &str)> {
         self.options.first().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
@@ -120,20 +120,20 @@ impl Call {
         Err(CliError::of_options("AlreadySelected", &text))
     }
 
-    pub fn argument(&self, at: usize) -> Outcome<&str> {
+    pub(super) fn argument(&self, at: usize) -> Outcome<&str> {
         self.arguments.get(at).map(String::as_str).ok_or_else(|| self.usage())
     }
 
     /// The first argument, which must be a valid path.
-    pub fn path(&self) -> Outcome<&str> {
+    pub(super) fn path(&self) -> Outcome<&str> {
         check_path(self.argument(0)?)
     }
 
-    pub fn version(&self) -> Outcome<i32> {
+    pub(super) fn version(&self) -> Outcome<i32> {
         self.value("v").map_or(Ok(ANY_VERSION), number)
     }
 
-    pub fn usage(&self) -> CliError {
+    pub(super) fn usage(&self) -> CliError {
         self.command.usage().into()
     }
 }

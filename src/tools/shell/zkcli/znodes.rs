@@ -17,14 +17,14 @@ use crate::shell::paths::join;
 const TTL_MS_MAX: i64 = (1 << 40) - 1;
 const INVALID_ACL: Error = Error::Refused(ErrorCode::InvalidAcl);
 
-pub fn stat_if_asked(call: &Call, stat: &Stat) -> Outcome {
+pub(super) fn stat_if_asked(call: &Call, stat: &Stat) -> Outcome {
     if call.has_option("s") {
         print::stat(stat);
     }
     Ok(())
 }
 
-pub fn ls(client: &Client, call: &Call) -> Outcome {
+pub(super) fn ls(client: &Client, call: &Call) -> Outcome {
     if call.has_option("?") {
         out("usage: ls [options] path\n -?   help\n -R   recurse\n -s   stat\n -w   watch");
     }
@@ -39,7 +39,7 @@ pub fn ls(client: &Client, call: &Call) -> Outcome {
 }
 
 /// Visits a subtree in zkCli's order: first all children of a znode, then the descendants of each child in turn.
-pub fn visit(client: &Client, root: &str, watch: bool, mut each: impl FnMut(&str)) -> Outcome {
+pub(super) fn visit(client: &Client, root: &str, watch: bool, mut each: impl FnMut(&str)) -> Outcome {
     client.get(root, watch).wait().or_cli_error(root)?;
     each(root);
     let mut parents = vec![root.to_owned()];
@@ -53,7 +53,7 @@ pub fn visit(client: &Client, root: &str, watch: bool, mut each: impl FnMut(&str
     Ok(())
 }
 
-pub fn get(client: &Client, call: &Call) -> Outcome {
+pub(super) fn get(client: &Client, call: &Call) -> Outcome {
     let path = call.path()?;
     let node = client.get(path, call.has_option("w")).wait().or_cli_error(path)?;
     let data = node.data.as_deref().unwrap_or(b"null");
@@ -65,17 +65,17 @@ pub fn get(client: &Client, call: &Call) -> Outcome {
     stat_if_asked(call, &node.stat)
 }
 
-pub fn stat(client: &Client, call: &Call) -> Outcome {
+pub(super) fn stat(client: &Client, call: &Call) -> Outcome {
     let path = call.path()?;
     client.stat(path, call.has_option("w")).wait().or_cli_error(path).map(|stat| print::stat(&stat))
 }
 
-pub fn count(client: &Client, call: &Call) -> Outcome {
+pub(super) fn count(client: &Client, call: &Call) -> Outcome {
     let path = call.path()?;
     client.descendant_count(path).wait().or_cli_error(path).map(out)
 }
 
-pub fn ephemerals(client: &Client, call: &Call) -> Outcome {
+pub(super) fn ephemerals(client: &Client, call: &Call) -> Outcome {
     let prefix = check_path(call.argument(0).unwrap_or("/"))?;
     let found = client.ephemerals(prefix).wait();
     if let Some(text) = found.as_ref().err().and_then(|error| handled_message(error, "null")) {
@@ -84,7 +84,7 @@ pub fn ephemerals(client: &Client, call: &Call) -> Outcome {
     found.or_cli_error("").map(|paths| out(format!("[{}]", paths.join(", "))))
 }
 
-pub fn sync(client: &Client, call: &Call) -> Outcome {
+pub(super) fn sync(client: &Client, call: &Call) -> Outcome {
     match client.sync(call.path()?).wait() {
         Ok(()) => out("Sync is OK"),
         Err(Error::Refused(code)) => out(format!("Sync has failed. rc={}", code.code())),
@@ -94,7 +94,7 @@ pub fn sync(client: &Client, call: &Call) -> Outcome {
     Ok(())
 }
 
-pub fn create(client: &Client, call: &Call) -> Outcome {
+pub(super) fn create(client: &Client, call: &Call) -> Outcome {
     let (path, lifetime, is_sequential) = (call.argument(0)?, lifetime(call)?, call.has_option("s"));
     let acl = call.argument(2).map_or_else(|_| OPEN_ACL.to_vec(), parse_acl);
     // The server appends digits to a sequential path, so such a path may end with a slash.
@@ -132,7 +132,7 @@ fn lifetime(call: &Call) -> Outcome<Lifetime> {
     }
 }
 
-pub fn set(client: &Client, call: &Call) -> Outcome {
+pub(super) fn set(client: &Client, call: &Call) -> Outcome {
     let text = call.argument(1)?;
     let data = if call.has_option("b") { from_base64(text)? } else { text.into() };
     let (version, path) = (call.version()?, call.path()?);
@@ -163,7 +163,7 @@ fn from_base64(text: &str) -> Outcome<Vec<u8>> {
     Err(CliError::uncaught_exception("lang.IllegalArgumentException", &why))
 }
 
-pub fn delete(client: &Client, call: &Call) -> Outcome {
+pub(super) fn delete(client: &Client, call: &Call) -> Outcome {
     if call.arguments.len() > 1 {
         err("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
     }
@@ -171,7 +171,7 @@ pub fn delete(client: &Client, call: &Call) -> Outcome {
     client.delete(check_path(path)?, version).wait().or_cli_error(path)
 }
 
-pub fn delete_all(client: &Client, call: &Call) -> Outcome {
+pub(super) fn delete_all(client: &Client, call: &Call) -> Outcome {
     let batch: i32 = call.value("b").map_or(Ok(1000), str::parse).map_err(|_| "-b argument must be an int value")?;
     let (mut all, mut level) = (Vec::new(), vec![call.path()?.to_owned()]);
     while !level.is_empty() {
@@ -191,7 +191,7 @@ pub fn delete_all(client: &Client, call: &Call) -> Outcome {
     Ok(())
 }
 
-pub fn get_acl(client: &Client, call: &Call) -> Outcome {
+pub(super) fn get_acl(client: &Client, call: &Call) -> Outcome {
     let path = call.path()?;
     let (list, stat) = client.acl(path).wait().or_cli_error(path)?;
     // Apache prints an id in Jute's CSV form: each string starts with `'`, and these characters are percent-encoded.
@@ -204,7 +204,7 @@ pub fn get_acl(client: &Client, call: &Call) -> Outcome {
     stat_if_asked(call, &stat)
 }
 
-pub fn set_acl(client: &Client, call: &Call) -> Outcome {
+pub(super) fn set_acl(client: &Client, call: &Call) -> Outcome {
     let (list, version, path) = (parse_acl(call.argument(1)?), call.version()?, call.path()?);
     if call.has_option("R") {
         return visit(client, path, false, |path| {
@@ -235,7 +235,7 @@ fn parse_acl(text: &str) -> Vec<Acl> {
     list
 }
 
-pub fn add_watch(cli: &mut ZkCli, client: &Client, call: &Call) -> Outcome {
+pub(super) fn add_watch(cli: &mut ZkCli, client: &Client, call: &Call) -> Outcome {
     cli.watches_recursively = match (call.arguments.len(), call.value("m").map(str::to_uppercase).as_deref()) {
         (1, None) => cli.watches_recursively,
         (1, Some("PERSISTENT")) => false,
@@ -247,7 +247,7 @@ pub fn add_watch(cli: &mut ZkCli, client: &Client, call: &Call) -> Outcome {
     client.add_watch(path, cli.watches_recursively).wait().or_cli_error(path)
 }
 
-pub fn remove_watches(cli: &mut ZkCli, client: &Client, call: &Call) -> Outcome {
+pub(super) fn remove_watches(cli: &mut ZkCli, client: &Client, call: &Call) -> Outcome {
     use WatchType::*;
     let types = [("c", Children), ("d", Data), ("p", Persistent), ("r", Recursive)];
     let which = types.into_iter().find(|(option, _)| call.has_option(option)).map_or(Any, |(_, which)| which);

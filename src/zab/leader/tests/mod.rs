@@ -15,11 +15,11 @@ use crate::view::tests::view_of;
 use crate::{Elected, Leader, LeaderEffect, LearnerLimits, MasterEffect, SyncKind, Timing};
 
 /// Where learners connect from.
-pub const FROM: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+pub(crate) const FROM: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-pub const TIMING: Timing = Timing { tick_ms: 100, init_ms: 1000, sync_ms: 500, ping_ms: 50 };
+pub(crate) const TIMING: Timing = Timing { tick_ms: 100, init_ms: 1000, sync_ms: 500, ping_ms: 50 };
 
-pub fn limits(timing: Timing) -> LearnerLimits {
+pub(crate) fn limits(timing: Timing) -> LearnerLimits {
     LearnerLimits {
         timing,
         field_bytes_max: 1 << 20,
@@ -30,7 +30,7 @@ pub fn limits(timing: Timing) -> LearnerLimits {
 }
 
 /// A server with an empty log, elected by itself and `by`.
-pub fn elected(me: i64, by: &[i64]) -> Elected {
+pub(crate) fn elected(me: i64, by: &[i64]) -> Elected {
     let by: BTreeSet<ServerId> = by.iter().copied().chain([me]).map(ServerId).collect();
     Elected {
         me: ServerId(me),

@@ -21,7 +21,7 @@ fn is_large() -> bool {
 }
 
 /// No `always` property has a counterexample, and each `sometimes` property has an example.
-pub fn must_hold<M>(model: M)
+pub(crate) fn must_hold<M>(model: M)
 where
     M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
     M: Debug + Send + Sync + 'static,
@@ -31,7 +31,7 @@ where
     checker.assert_properties();
 }
 
-pub fn must_break<M>(model: M, promise: &'static str)
+pub(crate) fn must_break<M>(model: M, promise: &'static str)
 where
     M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
     M: Debug + Send + Sync + 'static,

@@ -19,7 +19,7 @@ use crate::replica::room::Room;
 const BRIEF_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum SpaceWait {
+pub(crate) enum SpaceWait {
     None,
     Brief,
     /// The disk has space, but the journal leaves it to a snapshot until the purge has freed more.
@@ -50,7 +50,7 @@ pub(super) struct Blockage {
 }
 
 impl Blockage {
-    pub fn new() -> Blockage {
+    pub(super) fn new() -> Blockage {
         let (never, log) = (Instant(0), || Throttle::new(1, 10_000));
         Blockage {
             wait: SpaceWait::None,
@@ -61,7 +61,7 @@ impl Blockage {
         }
     }
 
-    pub fn update(&mut self, blocked: Option<Blocked>, is_purging: bool, room: &Room, now: Instant) {
+    pub(super) fn update(&mut self, blocked: Option<Blocked>, is_purging: bool, room: &Room, now: Instant) {
         let Some(blocked) = blocked else {
             if std::mem::replace(&mut self.wait, SpaceWait::None) > SpaceWait::Brief {
                 tracing::info!("the disk has free space again");

@@ -14,7 +14,7 @@ use crate::replica::room::{DATA, JOURNAL, Room, RoomOrder};
 const QUOTA_VALID_MS: u64 = 600_000;
 
 #[derive(Default)]
-pub struct Meter {
+pub(crate) struct Meter {
     /// The last result. `None` with a driver that measures nothing.
     last: Option<Room>,
     measured_at: Instant,
@@ -60,7 +60,7 @@ impl Meter {
     }
 
     /// Requests a measurement. The caller can set flags in the returned order, to have the driver delete files first.
-    pub fn request(&mut self) -> &mut RoomOrder {
+    pub(crate) fn request(&mut self) -> &mut RoomOrder {
         self.request.get_or_insert_default()
     }
 
@@ -71,7 +71,7 @@ impl Meter {
     }
 
     /// Returns the pending request for the driver, unless a measurement is in progress.
-    pub fn take_request(&mut self) -> Option<RoomOrder> {
+    pub(crate) fn take_request(&mut self) -> Option<RoomOrder> {
         let request = self.request.take_if(|_| !self.is_measuring)?;
         self.is_measuring = true;
         Some(request)

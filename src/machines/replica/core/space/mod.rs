@@ -37,7 +37,7 @@ use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Epoch, Instant, Now, Throttle, Zxid, limits};
 use ringkeeper_wire::marks::mark;
 
-pub use self::blockage::SpaceWait;
+pub(crate) use self::blockage::SpaceWait;
 use self::blockage::{Blockage, Blocked};
 use self::meter::Meter;
 use super::LineageState;
@@ -66,7 +66,7 @@ const DIRECTORIES: [&str; 2] = ["dataDir", "dataLogDir"];
 
 /// The ways of freeing space that the server's current role allows.
 #[derive(Clone, Copy)]
-pub struct SpacePolicy {
+pub(crate) struct SpacePolicy {
     /// No leader will truncate the journal below this zxid. `None` means that no file may be deleted.
     pub committed: Option<Zxid>,
     pub may_snapshot: bool,
@@ -75,7 +75,7 @@ pub struct SpacePolicy {
     pub reserves_snapshot_space: bool,
 }
 
-pub struct Space {
+pub(crate) struct Space {
     /// No files are deleted beyond the regular purge (`ringkeeper.purgeWhenFull=false`).
     pub keeps_files: bool,
     /// A standalone server disconnects clients when more than this many bytes wait for the disk.
@@ -110,7 +110,7 @@ pub struct Space {
 
 /// The kinds of file that failed for lack of space, and still have to be written.
 #[derive(Default)]
-pub struct Shortage {
+pub(crate) struct Shortage {
     segment: bool,
     snapshot: bool,
     /// An epoch, or the lists of servers.
@@ -155,27 +155,27 @@ impl Default for Space {
 }
 
 impl Space {
-    pub fn wait(&self) -> SpaceWait {
+    pub(crate) fn wait(&self) -> SpaceWait {
         self.blockage.wait
     }
 
     /// Whether a member should stay out of elections, because it lacks the disk space to lead or follow.
-    pub fn is_too_full_for_role(&self) -> bool {
+    pub(crate) fn is_too_full_for_role(&self) -> bool {
         self.wait() == SpaceWait::Stuck || self.shortage.lineage.is_some()
     }
 
     /// Whether the server waits for space, or could not even write an epoch file.
-    pub fn is_out_of_space(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         let lacks_block = |room: Room| !room.volumes[DATA].holds(limits::BLOCK_BYTES as u64);
         self.wait() > SpaceWait::Brief
             || self.meter.last().is_some_and(lacks_block) && mark("no room for an epoch file is no room")
     }
 
-    pub fn is_ample(&self) -> bool {
+    pub(crate) fn is_ample(&self) -> bool {
         self.level == Level::Ample && self.wait() == SpaceWait::None
     }
 
-    pub fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.level == Level::Short
     }
 
@@ -249,7 +249,7 @@ impl Space {
 impl DiskHandler<'_> {
     /// Takes the first measurement. Removes the request for a segment from the startup effects `boot`, so that the
     /// segment is requested again with a length that fits.
-    pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
+    pub(crate) fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         self.storage.snapshots.space.on_measured(room, now.mono);
         self.storage.journal.recall_segment(&mut boot.disk);
         self.storage.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
@@ -273,7 +273,7 @@ impl DiskHandler<'_> {
 
     /// Handles a measurement, or a write that failed for lack of space. If the snapshot of a new lineage fails, a
     /// member abandons that lineage, and a standalone server retries.
-    pub fn on_room(&mut self, news: RoomNews, now: Now) {
+    pub(crate) fn on_room(&mut self, news: RoomNews, now: Now) {
         let snapshot_bytes = estimate_snapshot_bytes(self.tree, self.sessions);
         match news {
             RoomNews::Measured(room) => self.storage.snapshots.space.on_measured(room, now.mono),
@@ -305,7 +305,7 @@ impl DiskHandler<'_> {
     }
 
     /// Cancels the snapshot of a new lineage whose first segment does not fit, so that the old files can be purged.
-    pub fn cancel_replacement_without_segment(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
+    pub(crate) fn cancel_replacement_without_segment(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
         if news == RoomNews::NoneForSegment && self.storage.replacement_awaits_segment() {
             self.cancel_snapshot(out);
             self.storage.snapshots.space.shortage.lineage =
@@ -321,7 +321,7 @@ impl DiskHandler<'_> {
     ///
     /// The member has acknowledged none of these records, so it drops them and returns true. Memory is then ahead of
     /// the disk (`Unwritten`), and must be reloaded.
-    pub fn drop_blocking_records(&mut self, is_sync_unfinished: bool, out: &mut Effects) -> bool {
+    pub(crate) fn drop_blocking_records(&mut self, is_sync_unfinished: bool, out: &mut Effects) -> bool {
         let space = &self.storage.snapshots.space;
         let awaits_rename = self.storage.snapshots.is_fully_written() && !space.keeps_files;
         let is_stuck = (awaits_rename || (is_sync_unfinished && space.is_paused_at_reserve))
@@ -336,7 +336,7 @@ impl DiskHandler<'_> {
     }
 
     /// As [`DiskHandler::manage_space`], on a standalone server.
-    pub fn manage_standalone_space(&mut self, now: Now, out: &mut Effects) {
+    pub(crate) fn manage_standalone_space(&mut self, now: Now, out: &mut Effects) {
         self.manage_space(
             SpacePolicy { committed: Some(self.zxids.committed), may_snapshot: true, reserves_snapshot_space: false },
             now,
@@ -352,7 +352,7 @@ impl DiskHandler<'_> {
     }
 
     /// Frees space, and decides whether the journal may grow. Call on every tick, and after each `RoomNews`.
-    pub fn manage_space(&mut self, policy: SpacePolicy, now: Now, out: &mut Effects) {
+    pub(crate) fn manage_space(&mut self, policy: SpacePolicy, now: Now, out: &mut Effects) {
         let Some(outlook) = self.rate_volumes(now) else { return };
         let is_purge_exhausted = self.storage.purge(self.settings, &outlook, policy.committed, now, out);
         let may_snapshot = policy.may_snapshot && self.storage.lineage.matches_disk() && !self.storage.is_damaged();
@@ -490,7 +490,7 @@ impl Storage {
     }
 
     /// Whether the first snapshot of a new lineage has failed, and has been neither retried nor abandoned yet.
-    pub fn has_replacement_failed(&self) -> bool {
+    pub(crate) fn has_replacement_failed(&self) -> bool {
         matches!(self.lineage, LineageState::Writing(_)) && !self.snapshots.is_open()
     }
 }

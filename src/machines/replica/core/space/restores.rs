@@ -13,7 +13,7 @@ const RESTORE_REQUEST_TTL_MS: u64 = 60_000;
 
 impl Storage {
     /// The longest backup that fits the disk: now, and after all steps of a purge.
-    pub fn backup_bytes_max(&self, sessions: &Sessions, settings: &Settings, tree: &Tree) -> [u64; 2] {
+    pub(crate) fn backup_bytes_max(&self, sessions: &Sessions, settings: &Settings, tree: &Tree) -> [u64; 2] {
         let space = &self.snapshots.space;
         let Some(room) = space.meter.last_within_quotas() else { return [u64::MAX; 2] };
         let segment_bytes = room.segment_bytes(settings.segment_bytes);
@@ -25,7 +25,7 @@ impl Storage {
 
     /// Makes purges free space for the restore of a backup of this length. That must happen beforehand, because no file
     /// can be purged while the backup is being written.
-    pub fn request_space_for_restore(&mut self, bytes: u64, now: Now) {
+    pub(crate) fn request_space_for_restore(&mut self, bytes: u64, now: Now) {
         self.snapshots.space.restore_request = Some((now.mono, bytes));
     }
 }

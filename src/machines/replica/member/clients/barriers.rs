@@ -24,7 +24,7 @@ use crate::replica::member::role::Role;
 const DELETE_ROOT_BODY: &[u8] = b"\0\0\0\x01/\xff\xff\xff\xff";
 
 #[derive(Default)]
-pub struct Barriers {
+pub(crate) struct Barriers {
     /// The xid of each shard's newest barrier, answered or not. Resending is safe, because shards ignore duplicate
     /// answers.
     newest_xids: BTreeMap<ShardId, Xid>,
@@ -35,7 +35,7 @@ pub struct Barriers {
 impl Barriers {
     /// Submits a shard's barrier. A learner waits for its first lease, because the lease shows whether the leader runs
     /// ringkeeper, and so which kind of barrier to send.
-    pub fn on_barrier_request(
+    pub(crate) fn on_barrier_request(
         &mut self,
         submit: &Submit,
         role: &mut Role,
@@ -53,21 +53,21 @@ impl Barriers {
     }
 
     /// Resubmits each shard's newest barrier when this server starts to lead an epoch.
-    pub fn confirm_again(&self, leader: &mut Leader, cx: &mut Context<'_>) {
+    pub(crate) fn confirm_again(&self, leader: &mut Leader, cx: &mut Context<'_>) {
         for (shard, xid) in &self.newest_xids {
             confirm(Origin::barrier(*shard), *xid, leader, cx);
         }
     }
 
     /// Resubmits each shard's newest barrier on a learner, once the first lease has shown what the leader supports.
-    pub fn forward_again(&mut self, following: &mut Following, requests: &mut Requests, cx: &mut Context<'_>) {
+    pub(crate) fn forward_again(&mut self, following: &mut Following, requests: &mut Requests, cx: &mut Context<'_>) {
         for (shard, xid) in self.newest_xids.clone() {
             self.forward(Origin::barrier(shard), xid, following, requests, cx);
         }
     }
 
     /// Call when all clients are disconnected.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.newest_xids.clear();
     }
 

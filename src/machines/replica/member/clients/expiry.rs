@@ -40,7 +40,7 @@ fn unleased_hop_ms(settings: &EnsembleSettings) -> u64 {
 
 /// Expiry state, reset for each term as leader.
 #[derive(Default)]
-pub struct Expiry {
+pub(crate) struct Expiry {
     /// The latest time at which a member may have served under an earlier leader. Never decreases within a term.
     earlier_leader_until: Instant,
     lost_observers_scanned_at: Instant,
@@ -62,7 +62,7 @@ enum ReportedBy {
 
 impl Expiry {
     /// Ends the sessions whose clients are sure to have been silent for their timeout.
-    pub fn expire(
+    pub(crate) fn expire(
         &mut self,
         touches: &mut TouchRecord,
         leader: &mut Leader,
@@ -133,7 +133,7 @@ impl Expiry {
     }
 
     /// Handles the touches that a learner has reported.
-    pub fn on_reported(&mut self, sessions: Vec<(SessionId, i32)>, leader: &Leader, core: &mut Core) {
+    pub(crate) fn on_reported(&mut self, sessions: Vec<(SessionId, i32)>, leader: &Leader, core: &mut Core) {
         let learner = leader.learners().servers().find(|(link, _)| Some(*link) == self.reporter);
         let reporter = learner.map_or(ReportedBy::Unknown, |(_, server)| ReportedBy::Only(server));
         for (session, timeout_ms) in sessions {
@@ -171,7 +171,7 @@ impl Expiry {
     ///
     /// An observer that is silent but still connected needs no such help. The master's lease requests tell the leader
     /// how old that observer's reports are.
-    pub fn touch_sessions_of_lost_observers(&mut self, following: &mut Following, cx: &mut Context<'_>) {
+    pub(crate) fn touch_sessions_of_lost_observers(&mut self, following: &mut Following, cx: &mut Context<'_>) {
         // A link *lingers* if it has just ended, or if its disconnected observer may still be serving clients.
         let lost_links = following.observers().map(|observers| observers.lingering_links()).unwrap_or_default();
         if lost_links.is_empty() || cx.now.mono.millis_since(self.lost_observers_scanned_at) < LOST_OBSERVER_SCAN_MS {

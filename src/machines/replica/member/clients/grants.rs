@@ -22,7 +22,7 @@ use crate::replica::member::events::Context;
 const EARLY_GRANT_AFTER_MS: u64 = 100;
 
 #[derive(Default)]
-pub struct Grants {
+pub(crate) struct Grants {
     /// The reconnections that may still need an early grant, oldest first. Each tick drops the committed entries.
     queued: VecDeque<Grant>,
     /// Reconnections of local sessions, at most one per session. Local sessions log no moves. All their writes pass
@@ -55,12 +55,12 @@ impl Grant {
 
 impl Grants {
     /// Records that this connection's handshake reply is queued after the last proposal.
-    pub fn on_queued(&mut self, to: Origin, cx: &Context<'_>) {
+    pub(crate) fn on_queued(&mut self, to: Origin, cx: &Context<'_>) {
         self.queued.push_back(Grant { to, zxid: cx.core.zxids.proposed, queued_at: cx.now.mono });
     }
 
     /// Answers the reconnection of a local session, at once unless it has writes under way.
-    pub fn grant_local(&mut self, connect: &Connect, requests: &Requests, cx: &mut Context<'_>) {
+    pub(crate) fn grant_local(&mut self, connect: &Connect, requests: &Requests, cx: &mut Context<'_>) {
         let Connect { origin, session, timeout_ms, .. } = *connect;
         if requests.has_write(cx.core, |write, _| write.session == session)
             && mark("a local session waits for its writes")
@@ -71,7 +71,7 @@ impl Grants {
         cx.core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
     }
 
-    pub fn tick(&mut self, quorum_confirmed_at: Instant, requests: &Requests, cx: &mut Context<'_>) {
+    pub(crate) fn tick(&mut self, quorum_confirmed_at: Instant, requests: &Requests, cx: &mut Context<'_>) {
         self.retry_local(requests, cx);
         self.grant_early(quorum_confirmed_at, cx);
     }

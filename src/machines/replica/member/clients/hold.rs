@@ -171,7 +171,7 @@ impl Clients {
     }
 
     /// Prepares the unanswered requests for the hold, after the role has ended.
-    pub fn keep_requests_for_next_epoch(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn keep_requests_for_next_epoch(&mut self, cx: &mut Context<'_>) {
         self.requests.on_role_ended(cx.core);
         // On a former leader, some answers were waiting for a quorum to confirm that it still leads. That will not
         // happen now, so their connections are closed below.
@@ -183,7 +183,7 @@ impl Clients {
         }
     }
 
-    pub fn give_up_hold(&mut self, why: &str, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
+    pub(crate) fn give_up_hold(&mut self, why: &str, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
         if self.hold.is_some() {
             if self.service() == Service::Everybody {
                 tracing::warn!(code = "RK3105", why, "stopped waiting for a leader: disconnecting the waiting clients");
@@ -194,7 +194,7 @@ impl Clients {
 
     /// Disconnects the held clients unless they may continue in `epoch`. Call before the shards receive the last
     /// commits of the previous epoch.
-    pub fn carry_hold_into(&mut self, epoch: Epoch, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
+    pub(crate) fn carry_hold_into(&mut self, epoch: Epoch, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
         if !self.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch)) {
             return self.give_up_hold(
                 "the journal does not show whether the clients have reconnected to other members",

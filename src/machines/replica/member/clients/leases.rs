@@ -46,7 +46,7 @@ use crate::replica::member::learner::following::Following;
 use crate::replica::{EnsembleSettings, Replica};
 
 /// A lease request and its answer are sent as REVALIDATE packets for this session id, which is 0.
-pub const LEASE_REQUEST: SessionId = SessionId::NONE;
+pub(crate) const LEASE_REQUEST: SessionId = SessionId::NONE;
 
 /// An Apache leader has no leases, and counts each lease request as a client's handshake. So a learner asks it less
 /// often: every 250 ms, or eight times within the shortest session timeout if that is more often.
@@ -70,7 +70,7 @@ fn apache_master_lag_ms(settings: &EnsembleSettings) -> u64 {
 }
 
 /// A member's lease state, which survives role changes.
-pub struct Leases {
+pub(crate) struct Leases {
     /// For each shard, the time up to which it has reported its touches to the replica. Indexed by shard id.
     reported_through: Vec<Instant>,
     /// The shortest session timeout that any client has requested here. Never increases.
@@ -97,7 +97,7 @@ struct TouchReport {
 
 /// The requests for a lease on one link to the leader.
 #[derive(Default)]
-pub struct LeaseRequests {
+pub(crate) struct LeaseRequests {
     /// The requests in the order sent, which is the order of the leader's answers. At most `UNANSWERED_MAX`.
     unanswered: VecDeque<LeaseRequest>,
     /// When this server last asked on its own behalf, not an observer's.
@@ -121,7 +121,7 @@ struct LeaseRequest {
 }
 
 impl Leases {
-    pub fn new(me: ServerId, shard_count: u16, now: Instant) -> Leases {
+    pub(crate) fn new(me: ServerId, shard_count: u16, now: Instant) -> Leases {
         Leases {
             reported_through: vec![now; usize::from(shard_count)],
             shortest_timeout_ms: None,
@@ -136,17 +136,17 @@ impl Leases {
         self.reported_through.iter().copied().min().unwrap_or_default()
     }
 
-    pub fn on_shard_report(&mut self, shard: ShardId, through: Instant) {
+    pub(crate) fn on_shard_report(&mut self, shard: ShardId, through: Instant) {
         self.reported_through[usize::from(shard.0)] = through;
     }
 
     /// Records the session timeout that a client asks for.
-    pub fn note_timeout(&mut self, timeout_ms: i32) {
+    pub(crate) fn note_timeout(&mut self, timeout_ms: i32) {
         self.shortest_timeout_ms = Some(self.shortest_timeout_ms.map_or(timeout_ms, |ms| ms.min(timeout_ms)));
     }
 
     /// Whether a learner should request a lease: all shards have sent a new report, or a shard's report is overdue.
-    pub fn is_request_due(&self, following: &Following, now: Instant) -> bool {
+    pub(crate) fn is_request_due(&self, following: &Following, now: Instant) -> bool {
         let last = following.lease_requests.last_asked_at;
         let waited_ms = now.millis_since(last);
         let apache_interval_ms =
@@ -161,7 +161,7 @@ impl Leases {
     }
 
     /// Reports all touched sessions, and requests a lease, on behalf of `observer` if given.
-    pub fn request(
+    pub(crate) fn request(
         &self,
         observer: Option<LinkId>,
         identity: Option<Identity>,
@@ -210,7 +210,7 @@ impl Leases {
     }
 
     /// Handles the answer to the oldest lease request.
-    pub fn on_granted(
+    pub(crate) fn on_granted(
         &mut self,
         following: &mut Following,
         ensemble: &mut Ensemble,
@@ -289,7 +289,7 @@ impl Leases {
 
     /// On the leader, renews the shards' lease after each quorum confirmation. The shards' touches count as reported at
     /// once, because this leader expires no session before its own shards have reported.
-    pub fn renew_as_leader(&mut self, leader: &Leader, service: Service, cx: &mut Context<'_>) {
+    pub(crate) fn renew_as_leader(&mut self, leader: &Leader, service: Service, cx: &mut Context<'_>) {
         // `led()` is the time of the last quorum confirmation.
         if leader.led() > self.quorum_confirmed_at {
             self.quorum_confirmed_at = leader.led();
@@ -298,18 +298,18 @@ impl Leases {
     }
 
     /// Records that this leader has relayed all touches from its own shards to the voters.
-    pub fn on_relayed(&mut self, now: Instant) {
+    pub(crate) fn on_relayed(&mut self, now: Instant) {
         self.push_report(TouchReport { leader_had_at: now, through: self.reported_through.clone() });
     }
 
-    pub fn on_role_ended(&mut self) {
+    pub(crate) fn on_role_ended(&mut self) {
         self.awaiting_quorum.clear();
         self.touches.end_term();
     }
 
     /// Starts with an empty lease after a change of service has closed all connections. No handshake completes until
     /// the leader grants a lease.
-    pub fn begin(&mut self, me: ServerId, service: Service, cx: &mut Context<'_>) {
+    pub(crate) fn begin(&mut self, me: ServerId, service: Service, cx: &mut Context<'_>) {
         self.at_quorum_through.fill(cx.now.mono);
         self.touches.note_contact(me, cx.now.mono);
         self.send_leases(|_| NO_TOUCH_ACKNOWLEDGED, service, cx);
@@ -340,7 +340,7 @@ impl Leases {
 
     /// After a learner rejoins with its clients, reports again the sessions with a touch that a quorum may lack. The
     /// others are left out, because a report restarts the timeout even if the client is dead.
-    pub fn resend_touches(&self, following: &mut Following, core: &Core) {
+    pub(crate) fn resend_touches(&self, following: &mut Following, core: &Core) {
         let since = self.at_quorum_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
         for (session, _) in core.sessions.table.iter() {
             let is_due =
@@ -352,12 +352,12 @@ impl Leases {
     }
 
     /// The last time at which a quorum is known to have followed the leader.
-    pub fn quorum_confirmed_at(&self) -> Instant {
+    pub(crate) fn quorum_confirmed_at(&self) -> Instant {
         self.quorum_confirmed_at
     }
 
     /// Whether the last quorum confirmation is older than the shortest lease.
-    pub fn is_quorum_overdue(&self, now: Instant) -> bool {
+    pub(crate) fn is_quorum_overdue(&self, now: Instant) -> bool {
         now.millis_since(self.quorum_confirmed_at) > limits::LEASE_FLOOR_MS
     }
 }

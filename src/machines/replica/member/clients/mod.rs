@@ -1,17 +1,17 @@
 //! The state that a member keeps for its clients across role changes, including whether it serves them at all.
 //! `routing.rs` dispatches the shards' messages, and `write_path.rs` follows a request from start to end.
 
-pub mod barriers;
-pub mod expiry;
-pub mod grants;
+pub(super) mod barriers;
+pub(super) mod expiry;
+pub(super) mod grants;
 mod hold;
-pub mod leases;
-pub mod moves;
-pub mod queue;
+pub(super) mod leases;
+pub(super) mod moves;
+pub(super) mod queue;
 mod read_only;
-pub mod requests;
+pub(super) mod requests;
 mod routing;
-pub mod sessions;
+pub(super) mod sessions;
 mod shutdown;
 
 use ringkeeper_state::mail::{Service, ToShard};
@@ -33,7 +33,7 @@ use super::events::Context;
 use super::role::Role;
 use crate::replica::EnsembleSettings;
 
-pub struct Clients {
+pub(crate) struct Clients {
     /// The requests passed to the leader whose answers have not reached the shards.
     pub requests: Requests,
     /// How long the shards may keep answering clients.
@@ -62,7 +62,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(settings: &EnsembleSettings, shard_count: u16, now: Instant) -> Clients {
+    pub(crate) fn new(settings: &EnsembleSettings, shard_count: u16, now: Instant) -> Clients {
         Clients {
             requests: Requests::default(),
             leases: Leases::new(settings.me, shard_count, now),
@@ -80,16 +80,16 @@ impl Clients {
         }
     }
 
-    pub fn service(&self) -> Service {
+    pub(crate) fn service(&self) -> Service {
         self.service
     }
 
-    pub fn is_shutting_down(&self) -> bool {
+    pub(crate) fn is_shutting_down(&self) -> bool {
         self.shutdown.is_some()
     }
 
     /// Changes which clients are served. The shards close their connections, and local sessions end.
-    pub fn serve(&mut self, service: Service, cx: &mut Context<'_>) {
+    pub(crate) fn serve(&mut self, service: Service, cx: &mut Context<'_>) {
         if self.service == service {
             return;
         }
@@ -106,7 +106,7 @@ impl Clients {
     }
 
     /// Closes all client connections, and abandons any planned epoch change. A logged request may still be committed.
-    pub fn disconnect_all(&mut self, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
+    pub(crate) fn disconnect_all(&mut self, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
         epoch_change.abandon();
         self.hold = None;
         self.queued = Vec::new();
@@ -121,7 +121,7 @@ impl Clients {
     }
 
     /// Tells the shards whether every voter supports ClickHouse Keeper's write operations, as determined by the leader.
-    pub fn set_keeper_writes(&mut self, are_on: bool, cx: &mut Context<'_>) {
+    pub(crate) fn set_keeper_writes(&mut self, are_on: bool, cx: &mut Context<'_>) {
         if self.has_keeper_writes == are_on {
             return;
         }
@@ -131,7 +131,7 @@ impl Clients {
         }
     }
 
-    pub fn renew_lease_as_leader(&mut self, leader: &Leader, cx: &mut Context<'_>) {
+    pub(crate) fn renew_lease_as_leader(&mut self, leader: &Leader, cx: &mut Context<'_>) {
         self.leases.renew_as_leader(leader, self.service, cx);
     }
 
@@ -157,7 +157,12 @@ impl Clients {
     }
 
     /// A learner of this server reports that these sessions are alive, each with its timeout.
-    pub fn on_learner_touches(&mut self, mut sessions: Vec<(SessionId, i32)>, role: &mut Role, cx: &mut Context<'_>) {
+    pub(crate) fn on_learner_touches(
+        &mut self,
+        mut sessions: Vec<(SessionId, i32)>,
+        role: &mut Role,
+        cx: &mut Context<'_>,
+    ) {
         // An Apache member keeps serving an evicted session. Its reports would keep that session alive forever.
         if let Role::Leading(leader) = role
             && !cx.core.sessions.evicted.is_empty()
@@ -184,7 +189,7 @@ impl Clients {
     ///
     /// A learner that is not in the list of servers is recorded under this member's own id. The leader reads such an
     /// entry as "some unknown server", and always allows for it.
-    pub fn record_connected_members(&mut self, role: &Role, view: &View, now: Instant) {
+    pub(crate) fn record_connected_members(&mut self, role: &Role, view: &View, now: Instant) {
         let (leader, learners) = match role {
             Role::Leading(leader) => (None, Some(leader.learners())),
             Role::Following(following) => (following.knows_epoch().then(|| following.source()), following.observers()),

@@ -15,7 +15,7 @@ use crate::replica::core::Core;
 use crate::replica::member::events::Context;
 
 #[derive(Default)]
-pub struct Moves {
+pub(crate) struct Moves {
     /// The sessions whose connection here may not be their newest. No such connection survives an election.
     possibly_moved: BTreeMap<SessionId, MoveStatus>,
     /// Set when a leader that does not log moves (an old release) announces a handover or another planned epoch. When
@@ -34,7 +34,7 @@ enum MoveStatus {
 
 impl Moves {
     /// The leader has logged that the session has a new connection. Returns the old one, if this member has it.
-    pub fn on_moved(&mut self, session: SessionId, core: &mut Core) -> Option<Origin> {
+    pub(crate) fn on_moved(&mut self, session: SessionId, core: &mut Core) -> Option<Origin> {
         match core.sessions.table.owner(session) {
             Some(Owner::Conn(origin)) => {
                 self.possibly_moved.insert(session, MoveStatus::Moved);
@@ -50,7 +50,7 @@ impl Moves {
     /// Call when a write will be answered by closing its connection, as when the session has moved. The connection
     /// closes only when the refusal commits. If an election comes first, the connection's later writes must not be
     /// resubmitted (rule O8). Marking the session as moved ensures that.
-    pub fn on_write_unanswered(&mut self, session: SessionId, connection: Origin, core: &Core) {
+    pub(crate) fn on_write_unanswered(&mut self, session: SessionId, connection: Origin, core: &Core) {
         if core.sessions.connection_of(session) == Some(connection) && mark("no write is resubmitted behind a refusal")
         {
             self.possibly_moved.insert(session, MoveStatus::Moved);
@@ -59,7 +59,7 @@ impl Moves {
 
     /// Records that a connection here now owns the session. `is_newest`: the last logged move is known to be this
     /// connection's.
-    pub fn on_granted(&mut self, session: SessionId, is_newest: bool) {
+    pub(crate) fn on_granted(&mut self, session: SessionId, is_newest: bool) {
         if is_newest {
             self.forget(session);
         } else {
@@ -67,18 +67,18 @@ impl Moves {
         }
     }
 
-    pub fn may_have_moved(&self, session: SessionId) -> bool {
+    pub(crate) fn may_have_moved(&self, session: SessionId) -> bool {
         self.possibly_moved.contains_key(&session)
     }
 
     /// The session has ended, or this member is certain to have its newest connection.
-    pub fn forget(&mut self, session: SessionId) {
+    pub(crate) fn forget(&mut self, session: SessionId) {
         self.possibly_moved.remove(&session);
     }
 
     /// Call when all clients are disconnected. Clears the owner of each session that may have moved, so that this
     /// member no longer claims it.
-    pub fn abandon(&mut self, core: &mut Core) {
+    pub(crate) fn abandon(&mut self, core: &mut Core) {
         for session in std::mem::take(self).possibly_moved.into_keys() {
             if core.sessions.connection_of(session).is_some() {
                 core.sessions.table.set_owner(session, None);

@@ -16,7 +16,7 @@ use crate::replica::member::learner::forwarding::create_session_timeout_ms;
 use crate::replica::member::role::Role;
 
 /// A queued request. The queue needs no limit, because shards and learners limit their unanswered requests.
-pub enum Queued {
+pub(crate) enum Queued {
     /// From a shard.
     Mail(ToReplica),
     /// From a learner of this leader.
@@ -28,7 +28,7 @@ pub enum Queued {
 impl Queued {
     /// Converts an unanswered request, so that it can be submitted again. Returns `None` for the requests of observers,
     /// and for barriers. Both are repeated by other code.
-    pub fn of(request: Request) -> Option<Queued> {
+    pub(crate) fn of(request: Request) -> Option<Queued> {
         let connect = |origin, session, timeout_ms| {
             Some(Queued::Mail(ToReplica::Connect(Connect { origin, session, timeout_ms, last_zxid_seen: Zxid::ZERO })))
         };

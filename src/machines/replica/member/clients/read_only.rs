@@ -47,7 +47,7 @@ impl Member {
 
 impl Clients {
     /// A handshake of a client that accepts a read-only server.
-    pub fn connect_read_only(
+    pub(crate) fn connect_read_only(
         &mut self,
         connect: &Connect,
         role: &Role,

@@ -27,13 +27,13 @@ use ringkeeper_wire::marks::mark;
 use crate::replica::core::{Core, sync_echo};
 
 /// The sequence number of a request, starting at 1. Requests are renumbered when the table is rebuilt between epochs.
-pub type RequestId = u64;
+pub(crate) type RequestId = u64;
 
 /// The origin of the createSession that makes a local session global. No connection waits for its answer.
 pub(in super::super) const UPGRADE_ORIGIN: Origin = Origin::ELSEWHERE;
 
 #[derive(Debug)]
-pub enum Request {
+pub(crate) enum Request {
     /// A write, and the error to return if the leader refuses it, where this member knows a more precise reason. The
     /// upgrade of a local session is a createSession from [`UPGRADE_ORIGIN`].
     Write(Submit, Option<ErrorCode>),
@@ -57,7 +57,7 @@ impl Request {
 
 /// A client's reconnection to an existing session, which the leader must revalidate.
 #[derive(Clone, Copy, Debug)]
-pub struct Handshake {
+pub(crate) struct Handshake {
     pub session: SessionId,
     pub requester: Requester,
     /// The session timeout negotiated on the new connection.
@@ -69,20 +69,20 @@ pub struct Handshake {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Requester {
+pub(crate) enum Requester {
     Client(Origin),
     /// An observer that learns from this server, for a client of its own.
     Observer(LinkId),
 }
 
 impl Requester {
-    pub fn handshake(self, session: SessionId, timeout_ms: i32) -> Request {
+    pub(crate) fn handshake(self, session: SessionId, timeout_ms: i32) -> Request {
         Request::Handshake(Handshake { session, requester: self, timeout_ms, move_count: 0, last_move: Zxid::ZERO })
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum State {
+pub(crate) enum State {
     /// A handshake that waits until the upgrade of its session is in the log.
     Held,
     /// Sent to the leader, and not answered yet.
@@ -100,7 +100,7 @@ pub enum State {
 }
 
 #[derive(Debug)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub id: RequestId,
     pub state: State,
     pub request: Request,
@@ -120,7 +120,7 @@ struct WriteList {
 const SWEEP_AT_MIN: usize = 1024;
 
 #[derive(Default)]
-pub struct Requests {
+pub(crate) struct Requests {
     /// The requests in ascending order of id. Finished entries are removed lazily.
     entries: VecDeque<Entry>,
     /// The last id assigned. No entry has a higher id.
@@ -140,11 +140,11 @@ pub struct Requests {
 }
 
 /// Whether a request is a shard's internal barrier for linearizable reads (`barriers.rs`).
-pub fn is_barrier(origin: Origin) -> bool {
+pub(crate) fn is_barrier(origin: Origin) -> bool {
     origin == Origin::barrier(origin.shard)
 }
 
-pub fn sync_answer(sync: &Submit) -> Answer {
+pub(crate) fn sync_answer(sync: &Submit) -> Answer {
     let body = if sync.op == OpCode::Sync && !is_barrier(sync.origin) { sync_echo(&sync.body) } else { Body::None };
     Answer { to: sync.origin, kind: AnswerKind::Reply { xid: sync.xid, error: None, body } }
 }
@@ -172,7 +172,7 @@ impl Entry {
 // Within an epoch.
 impl Requests {
     #[inline]
-    pub fn push(&mut self, request: Request, state: State) {
+    pub(crate) fn push(&mut self, request: Request, state: State) {
         self.last_id += 1;
         let id = self.last_id;
         match (&request, state) {
@@ -200,14 +200,14 @@ impl Requests {
     }
 
     #[inline]
-    pub fn get_mut(&mut self, id: RequestId) -> &mut Entry {
+    pub(crate) fn get_mut(&mut self, id: RequestId) -> &mut Entry {
         let position = index_of(&self.entries, id);
         &mut self.entries[position]
     }
 
     /// The session's oldest unanswered write, if it has this xid. The caller sets the entry's next state.
     #[inline]
-    pub fn take_write(&mut self, session: SessionId, xid: Xid) -> Option<&mut Entry> {
+    pub(crate) fn take_write(&mut self, session: SessionId, xid: Xid) -> Option<&mut Entry> {
         if self.write_count == 0 {
             return None;
         }
@@ -226,7 +226,7 @@ impl Requests {
     }
 
     /// Finishes and returns the oldest unanswered sync.
-    pub fn take_sync(&mut self) -> Option<&Request> {
+    pub(crate) fn take_sync(&mut self) -> Option<&Request> {
         let id = self.syncs.pop_front()?;
         let entry = self.get_mut(id);
         entry.state = State::Done;
@@ -234,7 +234,7 @@ impl Requests {
     }
 
     /// The session's oldest handshake in this state.
-    pub fn take_handshake(&mut self, session: SessionId, state: State) -> Option<Handshake> {
+    pub(crate) fn take_handshake(&mut self, session: SessionId, state: State) -> Option<Handshake> {
         let queue = self.handshakes.get_mut(&session)?;
         let position = queue.iter().position(|id| self.entries[index_of(&self.entries, *id)].state == state)?;
         let id = queue.remove(position)?;
@@ -246,7 +246,7 @@ impl Requests {
         if let Request::Handshake(handshake) = entry.request { Some(handshake) } else { None }
     }
 
-    pub fn for_handshakes(&mut self, session: SessionId, mut change: impl FnMut(&mut Handshake)) {
+    pub(crate) fn for_handshakes(&mut self, session: SessionId, mut change: impl FnMut(&mut Handshake)) {
         for id in self.handshakes.get(&session).cloned().unwrap_or_default() {
             if let Request::Handshake(handshake) = &mut self.get_mut(id).request {
                 change(handshake);
@@ -255,7 +255,7 @@ impl Requests {
     }
 
     /// Marks the syncs before `write` as overtaken. The leader has ordered that write, so it has read those syncs.
-    pub fn overtake_syncs(&mut self, write: RequestId, zxid: Zxid) {
+    pub(crate) fn overtake_syncs(&mut self, write: RequestId, zxid: Zxid) {
         let earlier_count = self.syncs.partition_point(|sync| *sync < write);
         for at in (0..earlier_count).rev() {
             let sync = self.get_mut(self.syncs[at]);
@@ -267,7 +267,7 @@ impl Requests {
     }
 
     /// Finishes the unanswered writes of a closed session, because no more of its transactions will arrive.
-    pub fn forget_writes(&mut self, session: SessionId) {
+    pub(crate) fn forget_writes(&mut self, session: SessionId) {
         let mut next = self.writes.remove(&session).map(|writes| writes.oldest);
         while let Some(id) = next {
             self.write_count -= 1;
@@ -279,7 +279,7 @@ impl Requests {
 
     /// Removes finished entries. Called at the end of each turn.
     #[inline]
-    pub fn forget_answered(&mut self, core: &Core) {
+    pub(crate) fn forget_answered(&mut self, core: &Core) {
         debug_assert!(self.entries.back().is_none_or(|entry| entry.id <= self.last_id), "`last_id` is the highest id");
         debug_assert!(self.swept_len <= self.entries.len(), "`swept_len` shrinks with the table");
         debug_assert_eq!(self.writes.is_empty(), self.write_count == 0, "only unanswered writes are indexed");
@@ -324,7 +324,7 @@ impl Requests {
 impl Requests {
     /// Converts a deposed leader's own requests to the states of a learner. Drops the requests of observers, which
     /// resend them.
-    pub fn on_role_ended(&mut self, core: &mut Core) {
+    pub(crate) fn on_role_ended(&mut self, core: &mut Core) {
         for Entry { state, request, .. } in std::mem::take(self).entries {
             if request.is_of_observer() {
                 continue;
@@ -355,7 +355,7 @@ impl Requests {
     /// `answers` were waiting for the truncated transactions to commit, and have been dropped. A resubmitted write gets
     /// a new answer, but a handshake, for example, does not. Returns the connections that would wait forever for such
     /// an answer. The caller closes them.
-    pub fn on_truncated(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
+    pub(crate) fn on_truncated(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
         let mut to_resubmit = BTreeSet::new();
         for Entry { state, request, .. } in std::mem::take(self).entries {
             let is_truncated = matches!(state, State::Proposed(zxid) | State::Overtaken(zxid) if zxid > to);
@@ -381,7 +381,7 @@ impl Requests {
     }
 
     /// Takes the answers to the syncs that writes up to `through` have overtaken, each with that write's zxid.
-    pub fn take_overtaken_syncs(&mut self, through: Zxid) -> Vec<(Zxid, Answer)> {
+    pub(crate) fn take_overtaken_syncs(&mut self, through: Zxid) -> Vec<(Zxid, Answer)> {
         let mut answers = Vec::new();
         while let Some(State::Overtaken(zxid)) = self.syncs.front().map(|id| self.get(*id).state)
             && zxid <= through
@@ -393,7 +393,7 @@ impl Requests {
     }
 
     /// Removes and returns the requests to resubmit, in order. Also returns the connections that have closed.
-    pub fn take_unanswered(&mut self) -> (Vec<Request>, BTreeSet<Origin>) {
+    pub(crate) fn take_unanswered(&mut self) -> (Vec<Request>, BTreeSet<Origin>) {
         let mut unanswered = Vec::new();
         let mut closed = BTreeSet::new();
         for Entry { state, request, .. } in std::mem::take(self).entries {
@@ -413,24 +413,24 @@ impl Requests {
 
 // Queries.
 impl Requests {
-    pub fn client_syncs(&self) -> impl Iterator<Item = &Submit> {
+    pub(crate) fn client_syncs(&self) -> impl Iterator<Item = &Submit> {
         self.syncs
             .iter()
             .filter_map(|id| if let Request::Sync(sync) = &self.get(*id).request { Some(sync) } else { None })
     }
 
     #[inline]
-    pub fn has_syncs(&self) -> bool {
+    pub(crate) fn has_syncs(&self) -> bool {
         !self.syncs.is_empty()
     }
 
     /// Whether the leader still owes this session an answer.
-    pub fn is_waiting(&self, session: SessionId) -> bool {
+    pub(crate) fn is_waiting(&self, session: SessionId) -> bool {
         self.writes.contains_key(&session) || self.client_syncs().any(|sync| sync.session == session)
     }
 
     /// Whether a write that `matches_write` selects is unfinished: the shards may yet get its changes or its answer.
-    pub fn has_write(&self, core: &Core, matches_write: impl Fn(&Submit, State) -> bool) -> bool {
+    pub(crate) fn has_write(&self, core: &Core, matches_write: impl Fn(&Submit, State) -> bool) -> bool {
         self.entries.iter().any(|entry| match &entry.request {
             Request::Write(write, _) => matches_write(write, entry.state) && !entry.is_finished(core),
             _ => false,
@@ -440,13 +440,13 @@ impl Requests {
     /// Whether a newer connection than `sender` has a pending handshake for the session. If so, no more writes from
     /// `sender` may be forwarded (rule O3).
     #[inline]
-    pub fn is_superseded(&self, session: SessionId, sender: Requester) -> bool {
+    pub(crate) fn is_superseded(&self, session: SessionId, sender: Requester) -> bool {
         let latest = self.handshakes.get(&session).and_then(VecDeque::back);
         latest.is_some_and(|id| matches!(&self.get(*id).request, Request::Handshake(new) if new.requester != sender))
     }
 
     /// How many forwarded requests are unanswered, for the operator.
-    pub fn outstanding_count(&self) -> usize {
+    pub(crate) fn outstanding_count(&self) -> usize {
         self.write_count + self.syncs.len()
     }
 }

@@ -27,19 +27,19 @@ use crate::replica::member::learner::forwarding::create_session_request;
 use crate::replica::member::role::Role;
 
 impl Clients {
-    pub fn local(&self) -> &LocalSessions {
+    pub(crate) fn local(&self) -> &LocalSessions {
         &self.local
     }
 
     /// The connection on this server that owns the session, global or local.
     #[inline]
-    pub fn connection_of(&self, session: SessionId, core: &Core) -> Option<Origin> {
+    pub(crate) fn connection_of(&self, session: SessionId, core: &Core) -> Option<Origin> {
         core.sessions.connection_of(session).or_else(|| self.local.owner(session))
     }
 
     /// Answers a handshake for a local session, or delays it if the session is upgrading. Returns false, and does
     /// nothing, if the handshake is for a global or unknown session.
-    pub fn connect_locally(
+    pub(crate) fn connect_locally(
         &mut self,
         connect: &Connect,
         role: &Role,
@@ -71,7 +71,7 @@ impl Clients {
     }
 
     /// Handles a closed connection. Its session stays alive until it expires, so that the client can reconnect.
-    pub fn on_gone(&mut self, session: SessionId, origin: Origin, role: &Role, core: &mut Core) {
+    pub(crate) fn on_gone(&mut self, session: SessionId, origin: Origin, role: &Role, core: &mut Core) {
         self.local.release(session, origin);
         // A leader or observer master keeps the owner until the session is renewed, so that it can refuse a late
         // request from the client's previous member.
@@ -81,14 +81,14 @@ impl Clients {
     }
 
     /// Restarts the timeouts of the local sessions in `sessions`, and removes them from the list.
-    pub fn take_local_touches(&mut self, sessions: &mut Vec<(SessionId, Instant)>, core: &Core) {
+    pub(crate) fn take_local_touches(&mut self, sessions: &mut Vec<(SessionId, Instant)>, core: &Core) {
         sessions.retain(|(session, seen)| !self.local.hear(*session, core.sessions.clock.at(*seen)));
     }
 
     /// Upgrades a local session if this request creates an ephemeral znode. If upgrading is disabled, returns the error
     /// for the client. The caller still passes the request to the leader, which refuses it. That keeps the error in
     /// order with the session's other answers.
-    pub fn upgrade_for(
+    pub(crate) fn upgrade_for(
         &mut self,
         submit: &Submit,
         role: &mut Role,
@@ -114,7 +114,7 @@ impl Clients {
     }
 
     /// Returns a session to the upgrading state after its createSession was truncated.
-    pub fn repeat_upgrade(&mut self, truncated: &TruncatedSession, core: &Core) {
+    pub(crate) fn repeat_upgrade(&mut self, truncated: &TruncatedSession, core: &Core) {
         let TruncatedSession { session, origin, opened_ms, live_ms } = *truncated;
         self.local.open(session, opened_ms, origin, core.sessions.clock.now());
         self.local.renew(session, live_ms, origin, core.sessions.clock.now());
@@ -122,7 +122,13 @@ impl Clients {
     }
 
     /// Proposes or forwards the createSession of an upgrading session.
-    pub fn submit_upgrade(&mut self, session: SessionId, timeout_ms: i32, role: &mut Role, cx: &mut Context<'_>) {
+    pub(crate) fn submit_upgrade(
+        &mut self,
+        session: SessionId,
+        timeout_ms: i32,
+        role: &mut Role,
+        cx: &mut Context<'_>,
+    ) {
         let upgrade = create_session_request(session, timeout_ms, UPGRADE_ORIGIN);
         if let Role::Following(following) = role {
             return self.requests.send(upgrade, &mut following.learner, cx);
@@ -141,7 +147,7 @@ impl Clients {
 
     /// Call when a session's createSession is in the log, which makes it global. Returns whether it was a local session
     /// of this server.
-    pub fn finish_upgrade(&mut self, session: SessionId, core: &mut Core) -> bool {
+    pub(crate) fn finish_upgrade(&mut self, session: SessionId, core: &mut Core) -> bool {
         let Some(upgraded) = self.local.upgraded(session) else { return false };
         core.sessions.table.touch(session, core.sessions.clock.now(), upgraded.live_timeout_ms);
         core.sessions.table.set_owner(session, upgraded.owner.map(Owner::Conn));
@@ -149,7 +155,7 @@ impl Clients {
     }
 
     /// Closes a local session at its client's request. No transaction is logged, but the reply keeps its order.
-    pub fn close_local(&mut self, submit: &Submit, role: &mut Role, cx: &mut Context<'_>) {
+    pub(crate) fn close_local(&mut self, submit: &Submit, role: &mut Role, cx: &mut Context<'_>) {
         let Submit { origin, session, xid, .. } = *submit;
         self.local.close(session);
         let kind = AnswerKind::Reply { xid, error: None, body: Body::None };
@@ -171,7 +177,7 @@ impl Clients {
     }
 
     /// The operator ends a session. Returns whether it is a local one of this member.
-    pub fn end_local(&mut self, session: SessionId, role: &Role, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn end_local(&mut self, session: SessionId, role: &Role, cx: &mut Context<'_>) -> bool {
         if !self.local.is_local(session) {
             return false;
         }
@@ -184,7 +190,7 @@ impl Clients {
 
     /// Expires overdue local sessions. Time counts only up to `clock.confirmed()`, the point up to which all client
     /// activity has been reported. So a stalled thread of this server cannot make a live session expire.
-    pub fn expire_local_sessions(&mut self, role: &Role, cx: &mut Context<'_>) {
+    pub(crate) fn expire_local_sessions(&mut self, role: &Role, cx: &mut Context<'_>) {
         for (session, owner) in self.local.expired(cx.core.sessions.clock.confirmed()) {
             let telemetry = &mut cx.core.telemetry;
             telemetry.metrics.count(Counter::StaleSessionsExpired);
@@ -203,13 +209,13 @@ impl Clients {
 
     /// On the leader: whether the id belongs to a global session, a recently ended session, or a local session of this
     /// server. The learners' local sessions are unknown here.
-    pub fn is_id_taken(&self, session: SessionId, core: &Core) -> bool {
+    pub(crate) fn is_id_taken(&self, session: SessionId, core: &Core) -> bool {
         let has_ended = core.sessions.ended.as_ref().is_some_and(|ended| ended.contains(session));
         has_ended || core.sessions.table.contains(session) || self.local.is_local(session)
     }
 
     /// Whether the session may own ephemeral znodes; if not, the error for its client.
-    pub fn may_own_ephemerals(
+    pub(crate) fn may_own_ephemerals(
         &self,
         session: SessionId,
         settings: &EnsembleSettings,
@@ -231,7 +237,7 @@ impl Clients {
     ///
     /// Apache's LeaderSessionTracker.checkSession recognizes its own ids by their top byte. That is not done here,
     /// because a learner may use the same byte.
-    pub fn may_be_local_elsewhere(&self, session: SessionId, core: &Core) -> bool {
+    pub(crate) fn may_be_local_elsewhere(&self, session: SessionId, core: &Core) -> bool {
         // `ended` lists the recently ended sessions. It is `None` if local sessions are disabled.
         let has_not_ended = core.sessions.ended.as_ref().is_some_and(|ended| !ended.contains(session));
         let was_issued_here = core.sessions.ids.has_given(session) || self.local.is_local(session);
@@ -240,7 +246,7 @@ impl Clients {
 }
 
 /// Closes a client's connection without an answer: on the leader after its earlier answers, elsewhere at once.
-pub fn disconnect(origin: Origin, role: &Role, cx: &mut Context<'_>) {
+pub(crate) fn disconnect(origin: Origin, role: &Role, cx: &mut Context<'_>) {
     if role.orders_writes() {
         cx.core.answer_after_commit(origin, AnswerKind::Hangup);
     } else {

@@ -17,7 +17,7 @@ const DRAIN_MS_MAX: u64 = 5_000;
 /// How long a leader waits for its successor.
 const TRANSFER_MS_MAX: u64 = PREPARE_MS_MAX + PLAN_MS_MAX;
 
-pub enum Shutdown {
+pub(super) enum Shutdown {
     /// Waiting for the handover of leadership, if there is one.
     Transferring { since: Instant },
     /// Disconnecting the remaining `clients`, one group per tick.
@@ -26,7 +26,7 @@ pub enum Shutdown {
 
 impl Shutdown {
     /// Takes the next step. Returns whether the server may stop now.
-    pub fn advance(
+    pub(super) fn advance(
         &mut self,
         is_transferring: bool,
         role: &Role,

@@ -19,7 +19,7 @@ use ringkeeper_zab::{Leader, LearnerIdentity, View, Views, card};
 use crate::replica::EnsembleSettings;
 
 #[derive(Default)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     /// The proposed or agreed ensemble identity. An agreed identity is never replaced.
     identity: Option<Identity>,
     /// The id to propose if no voter has one yet. `None` if the driver does not store identities.
@@ -33,7 +33,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    pub fn identity(&self) -> Option<Identity> {
+    pub(crate) fn identity(&self) -> Option<Identity> {
         self.identity
     }
 
@@ -41,21 +41,26 @@ impl Credentials {
         self.identity = Some(identity);
     }
 
-    pub fn set_fresh_id(&mut self, fresh: EnsembleId) {
+    pub(crate) fn set_fresh_id(&mut self, fresh: EnsembleId) {
         self.fresh_id = Some(fresh);
     }
 
     /// Whether the driver stores an identity on disk.
-    pub fn stores_identity(&self) -> bool {
+    pub(crate) fn stores_identity(&self) -> bool {
         self.fresh_id.is_some()
     }
 
-    pub fn is_agreed(&self) -> bool {
+    pub(crate) fn is_agreed(&self) -> bool {
         self.identity.is_some_and(|own| own.is_agreed)
     }
 
     /// The identity that the leader should adopt next. `None` if reports are missing, or an identity is already agreed.
-    pub fn next_identity(&self, leader: &Leader, me: ServerId, views: impl FnOnce() -> Views) -> Option<Identity> {
+    pub(crate) fn next_identity(
+        &self,
+        leader: &Leader,
+        me: ServerId,
+        views: impl FnOnce() -> Views,
+    ) -> Option<Identity> {
         let fresh = self.fresh_id?;
         if !leader.is_established() || self.is_agreed() {
             return None;
@@ -76,40 +81,40 @@ impl Credentials {
         choose_identity(self.identity, &reports, has_quorum, fresh)
     }
 
-    pub fn key(&self) -> Option<&Key> {
+    pub(crate) fn key(&self) -> Option<&Key> {
         self.key.as_ref()
     }
 
-    pub fn set_keys(&mut self, stored: Option<Key>, fresh: Key) {
+    pub(crate) fn set_keys(&mut self, stored: Option<Key>, fresh: Key) {
         self.key = stored;
         self.fresh_key = Some(fresh);
     }
 
     /// Creates the membership key if needed, before this server leads. `is_list_handwritten` means that the operator
     /// wrote the list of servers by hand. The data may then be a copy from another ensemble, so its key is replaced.
-    pub fn ensure_shared_key(&mut self, is_list_handwritten: bool) {
+    pub(crate) fn ensure_shared_key(&mut self, is_list_handwritten: bool) {
         if is_list_handwritten || self.key.is_none() {
             self.key = self.fresh_key;
         }
     }
 
     /// The text that NEWLEADER carries: the membership key, if there is one, and the list of servers.
-    pub fn list_with_key(&self, list: &View) -> String {
+    pub(crate) fn list_with_key(&self, list: &View) -> String {
         self.key.as_ref().map(card::key_line).unwrap_or_default() + &list.to_text()
     }
 
     /// Takes the leader's key, if the list that has come with NEWLEADER has one.
-    pub fn take_key_from(&mut self, list: &str) {
+    pub(crate) fn take_key_from(&mut self, list: &str) {
         self.key = card::key_in(list).or(self.key);
     }
 
     /// Appends the identity to a vote.
-    pub fn stamp(&self, notification: &[u8]) -> Bytes {
+    pub(crate) fn stamp(&self, notification: &[u8]) -> Bytes {
         Stamp::of(self.identity).on_notification(notification).into()
     }
 
     /// Appends the identity to a vote, and also the card if this server has the key.
-    pub fn stamp_and_sign(&self, notification: &[u8], settings: &EnsembleSettings) -> Bytes {
+    pub(crate) fn stamp_and_sign(&self, notification: &[u8], settings: &EnsembleSettings) -> Bytes {
         let stamped = self.stamp(notification);
         self.key.map(|key| card::attach(&stamped, settings.own(), self.own_address, &key)).unwrap_or(stamped)
     }

@@ -12,7 +12,7 @@ use crate::replica::member::role::Role;
 use crate::replica::recovery::CheckedEpochs;
 use crate::replica::{EmptyDisk, EnsembleSettings, EpochFile, Reload};
 
-pub struct DataState {
+pub(crate) struct DataState {
     /// acceptedEpoch and currentEpoch.
     pub epochs: EpochFiles,
     /// False if the data is damaged or lost, or an unfinished synchronization could not be undone. Only a durable
@@ -26,7 +26,7 @@ pub struct DataState {
 }
 
 impl DataState {
-    pub fn at_start(
+    pub(crate) fn at_start(
         checked: &CheckedEpochs,
         snapshot_count: usize,
         offline_restore_zxid: Option<Zxid>,
@@ -48,19 +48,19 @@ impl DataState {
 
     /// Whether this member may vote in an ordinary election. Unlike `may_vote`, this is false for an empty disk that
     /// may have been replaced.
-    pub fn has_votable_data(&self) -> bool {
+    pub(crate) fn has_votable_data(&self) -> bool {
         self.may_vote && !self.started_empty
     }
 
     /// Whether the data is a restored backup that has not been in an epoch yet. Such a member may have forgotten its
     /// acknowledgements, so it counts in no ordinary quorum (rule R1).
-    pub fn is_prepared(&self, core: &Core) -> bool {
+    pub(crate) fn is_prepared(&self, core: &Core) -> bool {
         self.offline_restore_zxid == Some(core.zxids.proposed)
             && self.epochs.current() == Epoch::of(core.zxids.proposed)
             && mark("prepared data votes only with its like")
     }
 
-    pub fn origin(&self, core: &Core) -> DataOrigin {
+    pub(crate) fn origin(&self, core: &Core) -> DataOrigin {
         if self.started_empty {
             DataOrigin::EmptyDisk
         } else if self.is_prepared(core) {
@@ -73,12 +73,12 @@ impl DataState {
     /// Whether the log has transactions of a later epoch than currentEpoch, as it does during a synchronization. If the
     /// synchronization fails, they are removed by reloading from an older snapshot. No snapshot may be taken meanwhile,
     /// because a purge could then delete that older snapshot.
-    pub fn is_log_ahead_of_epoch(&self, settings: &EnsembleSettings, core: &Core) -> bool {
+    pub(crate) fn is_log_ahead_of_epoch(&self, settings: &EnsembleSettings, core: &Core) -> bool {
         settings.writes_journal() && Epoch::of(core.zxids.proposed) > self.epochs.current()
     }
 
     /// The currentEpoch to record in a snapshot: the last epoch whose synchronization this server has fully received.
-    pub fn snapshot_epoch(&self, role: &Role) -> Epoch {
+    pub(crate) fn snapshot_epoch(&self, role: &Role) -> Epoch {
         match role {
             // NEWLEADER has arrived, so the synchronization is complete. The epoch file is not written yet.
             Role::Following(following) if following.learner.is_settling() => following.epoch(),
@@ -87,7 +87,7 @@ impl DataState {
     }
 
     /// Whether nothing is on its way to the disk.
-    pub fn is_disk_idle(&self, core: &Core) -> bool {
+    pub(crate) fn is_disk_idle(&self, core: &Core) -> bool {
         let storage = &core.storage;
         // A new journal exists on disk only after its first batch. Wait for that before a role writes an epoch file,
         // because the next start would treat an epoch file without a journal as damage.
@@ -101,7 +101,7 @@ impl DataState {
 
     /// Call when the disk is idle. If the state in memory matches the disk, returns the last zxid, with which the next
     /// role starts. Returns `None` if the state must first be reloaded, or if the disk is too full for a role.
-    pub fn reconcile_with_disk(&self, ensemble: &Ensemble, cx: &mut Context<'_>) -> Option<Zxid> {
+    pub(crate) fn reconcile_with_disk(&self, ensemble: &Ensemble, cx: &mut Context<'_>) -> Option<Zxid> {
         let storage = &mut cx.core.storage;
         if !storage.lineage.matches_disk() {
             // The data is being replaced or reloaded, or a replacement was abandoned.
@@ -140,7 +140,7 @@ impl DataState {
         Some(last)
     }
 
-    pub fn on_epoch_written(&mut self, file: EpochFile, epoch: Epoch, cx: &mut Context<'_>) {
+    pub(crate) fn on_epoch_written(&mut self, file: EpochFile, epoch: Epoch, cx: &mut Context<'_>) {
         self.epochs.on_written(file, epoch);
         if self.started_empty && file == EpochFile::Current && epoch > Epoch::ZERO {
             // Write a snapshot now. Otherwise, if no client writes in this epoch, the disk would look empty again at

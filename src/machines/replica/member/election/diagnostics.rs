@@ -27,7 +27,7 @@ const ELECTIONS_KEPT: usize = 64;
 const RESTORED: &str = "a backup was restored";
 
 #[derive(Default)]
-pub struct Diagnostics {
+pub(crate) struct Diagnostics {
     /// Detects learners that keep rejoining this server.
     pub rejoins: Rejoins,
     timeline: Timeline,
@@ -48,40 +48,40 @@ pub struct Diagnostics {
 }
 
 impl Diagnostics {
-    pub fn new(now: Instant) -> Diagnostics {
+    pub(crate) fn new(now: Instant) -> Diagnostics {
         Diagnostics { without_role_since: now, ..Diagnostics::default() }
     }
 
-    pub fn elections(&self) -> Arc<Vec<ElectionReport>> {
+    pub(crate) fn elections(&self) -> Arc<Vec<ElectionReport>> {
         self.timeline.0.clone()
     }
 
     /// Records an unplanned end of the role.
-    pub fn on_role_lost(&mut self, why: &str, now: Now) {
+    pub(crate) fn on_role_lost(&mut self, why: &str, now: Now) {
         self.timeline.on_lost(why, now);
         why.clone_into(&mut self.last_role_end_reason);
     }
 
-    pub fn on_role_ended(&mut self, now: Instant) {
+    pub(crate) fn on_role_ended(&mut self, now: Instant) {
         self.without_role_since = now;
         self.rejoins = Rejoins::default();
     }
 
-    pub fn on_restored(&mut self, now: Now) {
+    pub(crate) fn on_restored(&mut self, now: Now) {
         self.timeline.on_lost(RESTORED, now);
     }
 
     /// Call when a snapshot arrives from `leader`. If the last election is finished and chose that same leader, this
     /// member never lost its role by a failure. The snapshot then means that the leader has restored a backup, which is
     /// recorded as the cause of the new epoch.
-    pub fn on_snapshot(&mut self, leader: ServerId, now: Now) {
+    pub(crate) fn on_snapshot(&mut self, leader: ServerId, now: Now) {
         if self.timeline.0.last().and_then(|last| last.elected).is_some_and(|elected| elected.leader == leader) {
             tracing::info!(%leader, "{RESTORED} at the leader: its data replace this server's");
             self.on_restored(now);
         }
     }
 
-    pub fn on_epoch_begun(&mut self, epoch: Epoch, leader: ServerId, role: &Role, cx: &mut Context<'_>) {
+    pub(crate) fn on_epoch_begun(&mut self, epoch: Epoch, leader: ServerId, role: &Role, cx: &mut Context<'_>) {
         let idle_ms = cx.now.mono.millis_since(self.without_role_since);
         self.timeline.on_epoch(epoch, leader, idle_ms, cx.now);
         let metrics = &mut cx.core.telemetry.metrics;
@@ -91,15 +91,15 @@ impl Diagnostics {
         }
     }
 
-    pub fn on_dial_failed(&mut self, why: &str) {
+    pub(crate) fn on_dial_failed(&mut self, why: &str) {
         self.last_connect_error = Some(why.to_owned());
     }
 
-    pub fn on_clients_refused(&mut self, clients: u64) {
+    pub(crate) fn on_clients_refused(&mut self, clients: u64) {
         self.refused_client_count += clients;
     }
 
-    pub fn tick(&mut self, role: &Role, ensemble: &Ensemble, stalls: &DiskStalls, now: Instant) {
+    pub(crate) fn tick(&mut self, role: &Role, ensemble: &Ensemble, stalls: &DiskStalls, now: Instant) {
         self.warn_of_refused_clients(now);
         self.warn_of_no_quorum(role, ensemble, stalls, now);
     }
@@ -137,7 +137,13 @@ impl Diagnostics {
 
     /// Explains why this member has no quorum. `None` if it has one, is synchronizing, or has only just started to
     /// vote.
-    pub fn why_no_quorum(&self, role: &Role, ensemble: &Ensemble, stalls: &DiskStalls, now: Instant) -> Option<String> {
+    pub(crate) fn why_no_quorum(
+        &self,
+        role: &Role,
+        ensemble: &Ensemble,
+        stalls: &DiskStalls,
+        now: Instant,
+    ) -> Option<String> {
         if role.is_in_epoch() {
             return None;
         }

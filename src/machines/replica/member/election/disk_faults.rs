@@ -15,7 +15,7 @@ use crate::replica::member::events::Context;
 use crate::replica::member::role::{Role, RoleExit};
 use crate::replica::room::RoomNews;
 
-pub const DISK_FULL: &str = "the server's disk is full";
+pub(crate) const DISK_FULL: &str = "the server's disk is full";
 
 const JOURNAL_PURGED: &str =
     "this server is short of disk space, and has purged the journal that the learner was reading";

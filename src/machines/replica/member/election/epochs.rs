@@ -5,7 +5,7 @@ use ringkeeper_wire::base::Epoch;
 use crate::replica::recovery::CheckedEpochs;
 use crate::replica::{Effects, EpochFile, PeerEffect};
 
-pub struct EpochFiles {
+pub(crate) struct EpochFiles {
     /// The last epoch promised to a leader. This member follows no leader of an earlier epoch. Never decreases.
     accepted: Epoch,
     /// The last epoch with whose leader this member has synchronized. At most `accepted`, and never decreases.
@@ -20,7 +20,7 @@ pub struct EpochFiles {
 }
 
 impl EpochFiles {
-    pub fn new(at_boot: &CheckedEpochs) -> EpochFiles {
+    pub(crate) fn new(at_boot: &CheckedEpochs) -> EpochFiles {
         EpochFiles {
             accepted: Epoch(at_boot.accepted),
             current: Epoch(at_boot.current),
@@ -30,15 +30,15 @@ impl EpochFiles {
         }
     }
 
-    pub fn accepted(&self) -> Epoch {
+    pub(crate) fn accepted(&self) -> Epoch {
         self.accepted
     }
 
-    pub fn current(&self) -> Epoch {
+    pub(crate) fn current(&self) -> Epoch {
         self.current
     }
 
-    pub fn write(&mut self, file: EpochFile, epoch: Epoch, out: &mut Effects) {
+    pub(crate) fn write(&mut self, file: EpochFile, epoch: Epoch, out: &mut Effects) {
         let known = match file {
             EpochFile::Accepted => self.accepted,
             EpochFile::Current => self.current,
@@ -48,7 +48,7 @@ impl EpochFiles {
         out.peer.push(PeerEffect::WriteEpoch { file, epoch: epoch.0 });
     }
 
-    pub fn on_written(&mut self, file: EpochFile, epoch: Epoch) {
+    pub(crate) fn on_written(&mut self, file: EpochFile, epoch: Epoch) {
         self.writes_in_flight -= 1;
         self.are_boot_writes_done |= self.writes_in_flight == 0;
         match file {
@@ -61,11 +61,11 @@ impl EpochFiles {
     }
 
     /// Returns `(accepted, current)`, or `None` while the writes from startup are in flight.
-    pub fn on_disk(&self) -> Option<(Epoch, Epoch)> {
+    pub(crate) fn on_disk(&self) -> Option<(Epoch, Epoch)> {
         (self.are_boot_writes_done || self.are_written()).then_some((self.accepted, self.current))
     }
 
-    pub fn are_written(&self) -> bool {
+    pub(crate) fn are_written(&self) -> bool {
         self.writes_in_flight == 0
     }
 }

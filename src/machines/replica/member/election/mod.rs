@@ -1,13 +1,13 @@
 //! Starts elections, and handles their notifications and results. The algorithm itself is in `ringkeeper_zab`.
 
-pub mod credentials;
-pub mod data;
-pub mod diagnostics;
-pub mod disk_faults;
-pub mod epochs;
-pub mod stalls;
+pub(super) mod credentials;
+pub(super) mod data;
+pub(super) mod diagnostics;
+pub(super) mod disk_faults;
+pub(super) mod epochs;
+pub(super) mod stalls;
 mod transitions;
-pub mod voting;
+pub(super) mod voting;
 
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
@@ -24,7 +24,7 @@ use crate::replica::PeerEffect;
 
 /// How the leader was chosen.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum LeaderChoice {
+pub(crate) enum LeaderChoice {
     Elected,
     /// Without an election: the previous leader stays, or has named its successor.
     Appointed,

@@ -13,7 +13,7 @@ use crate::replica::member::events::Context;
 use crate::replica::member::learner::dialling::TRIES_MAX;
 
 /// A disk that has not answered for this long is stalled.
-pub const STALL_MS: u64 = 1_000;
+pub(crate) const STALL_MS: u64 = 1_000;
 
 /// A server that gave up a term because of its disk stays out of elections until its followers have stopped trying to
 /// connect, and then for this much longer.
@@ -25,7 +25,7 @@ const DOUBLINGS_MAX: u32 = 16;
 const WARN_EVERY_MS: u64 = 5_000;
 
 #[derive(Default)]
-pub struct DiskStalls {
+pub(crate) struct DiskStalls {
     /// How long the current journal write has been in flight, not counting pauses of this process. 0 if there is none.
     journal_wait_ms: u64,
     /// The same for epoch files and lists of servers.
@@ -37,7 +37,7 @@ pub struct DiskStalls {
 }
 
 impl DiskStalls {
-    pub fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         self.longest_wait_ms() > STALL_MS
     }
 
@@ -45,20 +45,20 @@ impl DiskStalls {
         self.journal_wait_ms.max(self.file_wait_ms)
     }
 
-    pub fn on_batch_durable(&mut self) {
+    pub(crate) fn on_batch_durable(&mut self) {
         self.journal_wait_ms = 0;
     }
 
-    pub fn on_file_written(&mut self) {
+    pub(crate) fn on_file_written(&mut self) {
         self.file_wait_ms = 0;
     }
 
-    pub fn on_epoch_begun(&mut self) {
+    pub(crate) fn on_epoch_begun(&mut self) {
         self.terms_given_up = 0;
     }
 
     /// Returns the milliseconds since the last tick that count as waiting. `state`: the role's name, for the log.
-    pub fn tick(&mut self, epochs: &EpochFiles, state: &str, cx: &Context<'_>) -> u64 {
+    pub(crate) fn tick(&mut self, epochs: &EpochFiles, state: &str, cx: &Context<'_>) -> u64 {
         let core = &*cx.core;
         let now = cx.now.mono;
         // Do not count a pause of this process: the disk may have answered during it.

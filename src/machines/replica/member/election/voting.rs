@@ -33,7 +33,7 @@ const ATTEMPT_BURST: u64 = 20;
 /// Where a member's data comes from. Only `Ensemble` data is certain to include everything that the member has
 /// acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum DataOrigin {
+pub(crate) enum DataOrigin {
     /// The member has logged the data itself, or received it from a leader.
     Ensemble,
     EmptyDisk,
@@ -41,7 +41,7 @@ pub enum DataOrigin {
     Prepared,
 }
 
-pub struct Voting {
+pub(crate) struct Voting {
     /// The identity and key with which votes are stamped and signed.
     pub credentials: Credentials,
     /// The state of fast leader election. It outlives roles, and answers other servers' votes meanwhile.
@@ -75,7 +75,7 @@ pub struct Voting {
 
 // The election.
 impl Voting {
-    pub fn new(settings: &EnsembleSettings, now: Instant) -> Voting {
+    pub(crate) fn new(settings: &EnsembleSettings, now: Instant) -> Voting {
         Voting {
             credentials: Credentials::default(),
             election: Election::new(settings.me, settings.view.clone(), settings.election, now),
@@ -93,7 +93,7 @@ impl Voting {
         }
     }
 
-    pub fn election(&self) -> &Election {
+    pub(crate) fn election(&self) -> &Election {
         &self.election
     }
 
@@ -102,22 +102,22 @@ impl Voting {
     }
 
     /// The server that this one votes for, or has elected.
-    pub fn leader(&self) -> ServerId {
+    pub(crate) fn leader(&self) -> ServerId {
         self.election.vote().leader
     }
 
     /// The time since this server last began to vote.
-    pub fn looking_ms(&self, now: Instant) -> u64 {
+    pub(crate) fn looking_ms(&self, now: Instant) -> u64 {
         now.millis_since(self.looking_since)
     }
 
-    pub fn last_election_ms(&self) -> u64 {
+    pub(crate) fn last_election_ms(&self) -> u64 {
         self.took_ms
     }
 
     /// Begins to vote. `last` proves the last zxid on disk, which is 0 for an empty disk. It is `None` if this server
     /// has no data to vote with, as after damage.
-    pub fn look(
+    pub(crate) fn look(
         &mut self,
         last: Option<&Durable>,
         current: Epoch,
@@ -164,20 +164,20 @@ impl Voting {
         }
     }
 
-    pub fn tick_election(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn tick_election(&mut self, cx: &mut Context<'_>) {
         cx.steps.election(|out| self.election.on_tick(cx.now.mono, out));
     }
 
-    pub fn on_oracle(&mut self, yes: bool, cx: &mut Context<'_>) {
+    pub(crate) fn on_oracle(&mut self, yes: bool, cx: &mut Context<'_>) {
         cx.steps.election(|out| self.election.on_oracle(yes, out));
     }
 
     #[cfg(test)]
-    pub fn elect(&mut self, leader: ServerId, cx: &mut Context<'_>) {
+    pub(crate) fn elect(&mut self, leader: ServerId, cx: &mut Context<'_>) {
         cx.steps.election(|out| self.election.elect(leader, out));
     }
 
-    pub fn on_decided(&mut self, leader: ServerId, cx: &mut Context<'_>) {
+    pub(crate) fn on_decided(&mut self, leader: ServerId, cx: &mut Context<'_>) {
         self.took_ms = self.looking_ms(cx.now.mono);
         cx.core.telemetry.metrics.add(Basic::ElectionTime, self.took_ms);
         self.mesh.set_looking(false);
@@ -185,7 +185,7 @@ impl Voting {
     }
 
     /// This server begins to lead. Returns how long it waits for a quorum, in milliseconds.
-    pub fn begin_term(&mut self) -> u64 {
+    pub(crate) fn begin_term(&mut self) -> u64 {
         // The wait grows with the failed terms, and with the network latency to the other voters.
         let gather_ms = timers::gather_ms(self.failed_terms, self.mesh.distance_ms());
         self.failed_terms += 1; // It counts as failed until its epoch begins.
@@ -194,7 +194,7 @@ impl Voting {
 
     /// Rule P4 (`zab/links.md`): if no quorum connected to an elected server, that server is not a candidate for
     /// a while.
-    pub fn step_back(&mut self) {
+    pub(crate) fn step_back(&mut self) {
         let ms = timers::step_back_ms(self.failed_terms.saturating_sub(1), self.mesh.distance_ms());
         tracing::info!(
             ms,
@@ -205,11 +205,11 @@ impl Voting {
     }
 
     /// This server accepts the epoch that its leader proposes.
-    pub fn on_epoch_accepted(&mut self) {
+    pub(crate) fn on_epoch_accepted(&mut self) {
         self.election.on_epoch_accepted();
     }
 
-    pub fn on_epoch_begun(&mut self, epoch: Epoch) {
+    pub(crate) fn on_epoch_begun(&mut self, epoch: Epoch) {
         self.election.on_established(epoch.0);
         self.failed_terms = 0;
         self.digest_mismatches.clear();
@@ -219,7 +219,7 @@ impl Voting {
     /// Call when leaving a silent leader. That server may be able to send but not to receive. Its votes would still
     /// arrive on the old election connection, and it would win again. So replace that connection, because a new one is
     /// established only if both directions work.
-    pub fn on_leader_silent(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn on_leader_silent(&mut self, cx: &mut Context<'_>) {
         let leader = self.leader();
         if mark("a silent leader is dialled anew") {
             cx.steps.mesh(|out| self.mesh.dial_anew(leader, cx.now.mono, &mut self.link_ids, out));
@@ -228,44 +228,44 @@ impl Voting {
     }
 
     /// The role has ended.
-    pub fn resign(&mut self) {
+    pub(crate) fn resign(&mut self) {
         self.election.resign();
         self.mesh.set_looking(false);
     }
 
-    pub fn pause_until(&mut self, until: Instant) {
+    pub(crate) fn pause_until(&mut self, until: Instant) {
         self.paused_until = until;
     }
 
-    pub fn is_paused(&self, now: Instant) -> bool {
+    pub(crate) fn is_paused(&self, now: Instant) -> bool {
         now < self.paused_until
     }
 
     /// The next role is taken under `leader` without an election. `None` means that an election is held.
-    pub fn appoint(&mut self, leader: Option<ServerId>) {
+    pub(crate) fn appoint(&mut self, leader: Option<ServerId>) {
         self.appointed_leader = leader;
     }
 
     /// The next role is taken under the present leader.
-    pub fn reappoint_leader(&mut self) {
+    pub(crate) fn reappoint_leader(&mut self) {
         self.appointed_leader = Some(self.leader());
     }
 
-    pub fn has_appointed_leader(&self) -> bool {
+    pub(crate) fn has_appointed_leader(&self) -> bool {
         self.appointed_leader.is_some()
     }
 
-    pub fn take_appointed_leader(&mut self) -> Option<ServerId> {
+    pub(crate) fn take_appointed_leader(&mut self) -> Option<ServerId> {
         self.appointed_leader.take()
     }
 
     /// Takes `leader` as the result of an election that is not held.
-    pub fn skip_election(&mut self, leader: ServerId) {
+    pub(crate) fn skip_election(&mut self, leader: ServerId) {
         self.election.appoint(leader);
     }
 
     /// Tells the election who the members are, and the mesh whom it may connect to.
-    pub fn set_views(&mut self, views: &Views, guests: &[ringkeeper_zab::Member], settings: &EnsembleSettings) {
+    pub(crate) fn set_views(&mut self, views: &Views, guests: &[ringkeeper_zab::Member], settings: &EnsembleSettings) {
         self.election.set_views(views);
         self.election.set_own_line(settings.own());
         // Guests have no vote yet. The mesh treats them as observers.
@@ -282,78 +282,84 @@ impl Voting {
 impl Voting {
     /// Whether the server's votes lack the ensemble identity, as Apache's do. Always false if the driver stores no
     /// identity.
-    pub fn votes_like_apache(&self, server: ServerId) -> bool {
+    pub(crate) fn votes_like_apache(&self, server: ServerId) -> bool {
         self.credentials.stores_identity() && self.mesh().is_unstamped(server)
     }
 
-    pub fn mesh(&self) -> &Mesh {
+    pub(crate) fn mesh(&self) -> &Mesh {
         &self.mesh
     }
 
-    pub fn link_ids(&mut self) -> &mut LinkIds {
+    pub(crate) fn link_ids(&mut self) -> &mut LinkIds {
         &mut self.link_ids
     }
 
-    pub fn on_accepted(&mut self, link: LinkId, from: SocketAddr, cx: &mut Context<'_>) {
+    pub(crate) fn on_accepted(&mut self, link: LinkId, from: SocketAddr, cx: &mut Context<'_>) {
         cx.steps.mesh(|out| self.mesh.on_accepted(link, from, cx.now.mono, out));
     }
 
-    pub fn on_connected(&mut self, link: LinkId, cx: &mut Context<'_>) {
+    pub(crate) fn on_connected(&mut self, link: LinkId, cx: &mut Context<'_>) {
         cx.steps.mesh(|out| self.mesh.on_connected(link, cx.now.mono, out));
     }
 
-    pub fn on_bytes(&mut self, link: LinkId, bytes: &[u8], cx: &mut Context<'_>) {
+    pub(crate) fn on_bytes(&mut self, link: LinkId, bytes: &[u8], cx: &mut Context<'_>) {
         cx.steps.mesh(|out| self.mesh.on_bytes(link, bytes, cx.now.mono, &mut self.link_ids, out));
     }
 
-    pub fn on_closed(&mut self, link: LinkId, cx: &mut Context<'_>) {
+    pub(crate) fn on_closed(&mut self, link: LinkId, cx: &mut Context<'_>) {
         cx.steps.mesh(|out| self.mesh.on_closed(link, cx.now.mono, &mut self.link_ids, out));
         self.check_former_leader(cx);
     }
 
-    pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+    pub(crate) fn on_dial_failed(&mut self, link: LinkId, why: &str) {
         self.mesh.on_dial_failed(link, why);
     }
 
     /// Records a round-trip time to `server`.
-    pub fn on_answer(&mut self, server: ServerId, took_us: u64) {
+    pub(crate) fn on_answer(&mut self, server: ServerId, took_us: u64) {
         self.mesh.on_answer(server, took_us);
     }
 
-    pub fn tick_election_links(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn tick_election_links(&mut self, cx: &mut Context<'_>) {
         cx.steps.mesh(|out| self.mesh.on_tick(cx.now.mono, &mut self.link_ids, out));
     }
 
-    pub fn connect_all(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn connect_all(&mut self, cx: &mut Context<'_>) {
         cx.steps.mesh(|out| self.mesh.connect_all(cx.now.mono, &mut self.link_ids, out));
     }
 
     /// Call when the leader falls silent. Makes the mesh forget earlier connection failures, silences and queued
     /// messages, so that only new observations decide which voters are reachable.
-    pub fn reset_mesh_evidence(&mut self) {
+    pub(crate) fn reset_mesh_evidence(&mut self) {
         // `set_looking` is called only for its side effect: every call clears that state.
         self.mesh.set_looking(false);
     }
 
     /// Starts another connection attempt beside each attempt that hangs, to notice a recovered network sooner.
-    pub fn redial_hanging(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn redial_hanging(&mut self, cx: &mut Context<'_>) {
         cx.steps.mesh(|out| self.mesh.redial_hanging(cx.now.mono, &mut self.link_ids, out));
     }
 
     /// Asks the voters that have been silent whom they follow, to find out whether they are reachable.
-    pub fn ask_silent_voters(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn ask_silent_voters(&mut self, cx: &mut Context<'_>) {
         let question = self.credentials.stamp(&self.election.question());
         cx.steps.mesh(|out| self.mesh.probe_silent_voters(&question, cx.now.mono, &mut self.link_ids, out));
     }
 
     /// Sends a notification, with the ensemble identity and this server's card appended.
-    pub fn notify(&mut self, to: ServerId, notification: &[u8], settings: &EnsembleSettings, cx: &mut Context<'_>) {
+    pub(crate) fn notify(
+        &mut self,
+        to: ServerId,
+        notification: &[u8],
+        settings: &EnsembleSettings,
+        cx: &mut Context<'_>,
+    ) {
         let signed = self.credentials.stamp_and_sign(notification, settings);
         cx.steps.mesh(|out| self.mesh.send(to, signed, cx.now.mono, &mut self.link_ids, out));
     }
 
     /// Tells these servers who leads.
-    pub fn announce_leader(&mut self, to: Vec<ServerId>, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+    pub(crate) fn announce_leader(&mut self, to: Vec<ServerId>, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         for server in to {
             let no_guests = [];
             let own_vote = self.election.word(&no_guests);
@@ -362,7 +368,7 @@ impl Voting {
     }
 
     /// Shows this identity from now on, to voters and to learners.
-    pub fn set_identity(&mut self, identity: Identity, learners: Option<&mut Learners>) {
+    pub(crate) fn set_identity(&mut self, identity: Identity, learners: Option<&mut Learners>) {
         self.credentials.set_identity(identity);
         self.mesh.set_identity(identity, self.credentials.stamp(&self.election.question()));
         if let Some(learners) = learners {
@@ -371,7 +377,7 @@ impl Voting {
     }
 
     /// Like [`Voting::set_identity`], but only if the identity has changed and the driver can store it.
-    pub fn change_identity(&mut self, identity: Identity, learners: Option<&mut Learners>) {
+    pub(crate) fn change_identity(&mut self, identity: Identity, learners: Option<&mut Learners>) {
         if !self.credentials.stores_identity() || self.credentials.identity() == Some(identity) {
             return;
         }
@@ -385,32 +391,32 @@ impl Voting {
 // Disputes.
 impl Voting {
     /// Records that the leader's transaction `zxid` gave a different digest here.
-    pub fn record_digest_mismatch(&mut self, zxid: Zxid) {
+    pub(crate) fn record_digest_mismatch(&mut self, zxid: Zxid) {
         self.digest_mismatches.insert(self.leader(), zxid);
         self.distrust_tree();
     }
 
     /// The leader lacks committed writes. As in a dispute, this member votes for any other server.
-    pub fn reject_outdated_leader(&mut self, now: Instant) {
+    pub(crate) fn reject_outdated_leader(&mut self, now: Instant) {
         self.outdated_leaders.insert(self.leader());
         self.paused_until = now.plus_ms(DIGEST_MISMATCH_PAUSE_MS);
     }
 
-    pub fn forget_outdated_leaders(&mut self) {
+    pub(crate) fn forget_outdated_leaders(&mut self) {
         self.outdated_leaders.clear();
     }
 
     /// The tree is reloaded from disk before the next role.
-    pub fn distrust_tree(&mut self) {
+    pub(crate) fn distrust_tree(&mut self) {
         self.has_digest_mismatch = true;
     }
 
-    pub fn digest_mismatch_with(&self, leader: ServerId) -> Option<Zxid> {
+    pub(crate) fn digest_mismatch_with(&self, leader: ServerId) -> Option<Zxid> {
         self.digest_mismatches.get(&leader).copied()
     }
 
     /// Delays the next election after a dispute, or after a burst of lost roles.
-    pub fn pause_after_lost_role(&mut self, now: Instant) {
+    pub(crate) fn pause_after_lost_role(&mut self, now: Instant) {
         self.rate_limit_horizon = self.rate_limit_horizon.max(now).plus_ms(ATTEMPT_INTERVAL_MS);
         let is_over_rate_limit = self.rate_limit_horizon.millis_since(now) > ATTEMPT_BURST * ATTEMPT_INTERVAL_MS;
         let pause_ms = if !self.digest_mismatches.is_empty() {
@@ -424,7 +430,7 @@ impl Voting {
     }
 
     /// Whether this is a vote for a disputed or outdated leader, or for a server of another ensemble.
-    pub fn is_for_rejected_candidate(&self, vote: &Notification) -> bool {
+    pub(crate) fn is_for_rejected_candidate(&self, vote: &Notification) -> bool {
         let is_rejected = self.digest_mismatches.contains_key(&vote.leader)
             || self.outdated_leaders.contains(&vote.leader)
             || self.mesh.is_foreign(vote.leader);
@@ -433,11 +439,11 @@ impl Voting {
         vote.state == PeerState::Looking && vote.zxid != Zxid::NONE && is_rejected
     }
 
-    pub fn has_digest_mismatch(&self) -> bool {
+    pub(crate) fn has_digest_mismatch(&self) -> bool {
         self.has_digest_mismatch
     }
 
-    pub fn on_tree_replaced(&mut self) {
+    pub(crate) fn on_tree_replaced(&mut self) {
         self.has_digest_mismatch = false;
     }
 }

@@ -14,7 +14,12 @@ use crate::replica::member::events::Context;
 const NO_MEMBER: ServerId = ServerId(-1);
 
 /// Tells the successor where the client of each session is.
-pub fn send_session_homes(successor: ServerId, leader: &mut Leader, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+pub(crate) fn send_session_homes(
+    successor: ServerId,
+    leader: &mut Leader,
+    settings: &EnsembleSettings,
+    cx: &mut Context<'_>,
+) {
     let core = &*cx.core;
     let server_by_link = leader.learners().homes();
     let home = |(session, _)| {
@@ -32,7 +37,7 @@ pub fn send_session_homes(successor: ServerId, leader: &mut Leader, settings: &E
 }
 
 /// On the successor, stores the homes and timeouts that the leader has sent.
-pub fn take_session_homes(homes: &[Home], me: ServerId, core: &mut Core) {
+pub(crate) fn take_session_homes(homes: &[Home], me: ServerId, core: &mut Core) {
     for &Home { session, server, timeout_ms } in homes {
         let is_connected_here = server == me && core.sessions.table.owner(session).is_some();
         // `touch` restarts the session's timeout. A client of this server may have just reconnected with a longer
@@ -51,7 +56,7 @@ pub fn take_session_homes(homes: &[Home], me: ServerId, core: &mut Core) {
 ///
 /// Writes are accepted only from the link that owns the session. A handover or a reconnection closes that link, so the
 /// session then has only its home's server id. Its first write on the home's new link must bind it again.
-pub fn rebind_session_to_link(session: SessionId, link: LinkId, learners: &Learners, core: &mut Core) -> bool {
+pub(crate) fn rebind_session_to_link(session: SessionId, link: LinkId, learners: &Learners, core: &mut Core) -> bool {
     let Some(Owner::Member(home)) = core.sessions.table.owner(session) else { return false };
     let is_home = learners.servers().any(|server| server == (link, home));
     if is_home {

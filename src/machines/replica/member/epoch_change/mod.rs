@@ -13,9 +13,9 @@
 //! Apache members treat the announcement as an ordinary PING. They lose their link, disconnect their clients, and find
 //! the leader again by voting. If the leader has no quorum without them, it joins their election.
 
-pub mod homes;
-pub mod plan;
-pub mod priority;
+pub(super) mod homes;
+pub(super) mod plan;
+pub(super) mod priority;
 mod restore;
 mod triggers;
 
@@ -110,7 +110,7 @@ impl Member {
 
 impl FollowHandler<'_> {
     /// Handles the leader's announcement of the epoch `next`. Returns `Ok` if this member can take part in the plan.
-    pub fn on_announced(&mut self, next: Epoch, successor: Option<ServerId>) -> Result<(), RoleExit> {
+    pub(super) fn on_announced(&mut self, next: Epoch, successor: Option<ServerId>) -> Result<(), RoleExit> {
         // The plan is for members with clients to keep. A member qualifies if it is serving. It also qualifies if its
         // clients are still waiting from the previous planned change, the one into the epoch that now ends.
         let can_follow = match &self.clients.hold {

@@ -14,18 +14,18 @@ use crate::replica::member::events::Context;
 use crate::replica::member::role::{Role, RoleExit};
 
 /// How long a plan lasts, unless `syncLimit` is shorter. A member that has not taken its new role by then votes.
-pub const PLAN_MS_MAX: u64 = 1_000;
+pub(crate) const PLAN_MS_MAX: u64 = 1_000;
 
 /// The successor must answer within this time. A later answer is ignored, because the successor will soon stop
 /// expecting learners.
-pub const PREPARE_MS_MAX: u64 = PLAN_MS_MAX / 2;
+pub(crate) const PREPARE_MS_MAX: u64 = PLAN_MS_MAX / 2;
 
 /// How long the end of an epoch waits for followers that are a little behind: a follower that has everything needs no
 /// synchronization afterwards.
 const LAG_MS_MAX: u64 = 10;
 
 #[derive(Default)]
-pub struct EpochChange {
+pub(crate) struct EpochChange {
     /// Set until the planned epoch starts, or the plan times out or is abandoned. A leader orders no requests
     /// meanwhile.
     plan: Option<Plan>,
@@ -36,7 +36,7 @@ pub struct EpochChange {
     asked_successor: Option<(ServerId, Instant)>,
 }
 
-pub struct Plan {
+pub(crate) struct Plan {
     /// The start of the plan's timeout. It moves forward while a restore is being written.
     began: Instant,
     /// The announced epoch. `None` only on a leader that is still finishing the old epoch.
@@ -47,52 +47,52 @@ pub struct Plan {
 
 impl Plan {
     /// The plan's deadline.
-    pub fn end(&self, settings: &EnsembleSettings) -> Instant {
+    pub(crate) fn end(&self, settings: &EnsembleSettings) -> Instant {
         self.began.plus_ms(PLAN_MS_MAX.min(settings.sync_ms()))
     }
 }
 
 impl EpochChange {
     /// Whether an epoch is planned and has not begun. A leader orders nothing new meanwhile.
-    pub fn is_planned(&self) -> bool {
+    pub(crate) fn is_planned(&self) -> bool {
         self.plan.is_some()
     }
 
     /// Whether the leader must answer all requests now, so that its epoch can end.
-    pub fn is_epoch_ending(&self, core: &Core) -> bool {
+    pub(crate) fn is_epoch_ending(&self, core: &Core) -> bool {
         self.is_planned() || core.restore.is_under_way()
     }
 
     /// Whether a successor has been asked within this time.
-    pub fn was_successor_asked_within(&self, within_ms: u64, now: Instant) -> bool {
+    pub(crate) fn was_successor_asked_within(&self, within_ms: u64, now: Instant) -> bool {
         self.asked_successor.is_some_and(|(_, at)| now.millis_since(at) <= within_ms)
     }
 
-    pub fn is_under_way(&self, now: Instant) -> bool {
+    pub(crate) fn is_under_way(&self, now: Instant) -> bool {
         self.is_planned() || self.was_successor_asked_within(PREPARE_MS_MAX, now)
     }
 
-    pub fn announced(&self) -> Option<Epoch> {
+    pub(crate) fn announced(&self) -> Option<Epoch> {
         self.plan.as_ref()?.next
     }
 
-    pub fn successor(&self) -> Option<ServerId> {
+    pub(crate) fn successor(&self) -> Option<ServerId> {
         self.plan.as_ref()?.successor
     }
 
     /// The leader of the planned epoch; `None` if none is planned.
-    pub fn next_leader(&self, current_leader: ServerId) -> Option<ServerId> {
+    pub(crate) fn next_leader(&self, current_leader: ServerId) -> Option<ServerId> {
         self.plan.as_ref().map(|plan| plan.successor.unwrap_or(current_leader))
     }
 
     /// Returns the plan, and creates it if there is none.
-    pub fn plan(&mut self, now: Instant) -> &mut Plan {
+    pub(crate) fn plan(&mut self, now: Instant) -> &mut Plan {
         self.plan.get_or_insert(Plan { began: now, next: None, successor: None })
     }
 
     /// Creates a plan if a new epoch is due, and drops a plan whose deadline has passed. Returns an error, which makes
     /// the leader resign, if it has not finished the old epoch by that deadline.
-    pub fn tick(&mut self, role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> Result<(), RoleExit> {
+    pub(crate) fn tick(&mut self, role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> Result<(), RoleExit> {
         debug_assert!(
             self.asked_successor.is_none() || matches!(role, Role::Leading(_) | Role::Following(_)),
             "a request to lead ends with the role"
@@ -126,14 +126,14 @@ impl EpochChange {
     }
 
     /// Whether the leader's epoch is to end, and everything in it is committed and on disk.
-    pub fn may_end_epoch(&self, leader: &Leader, cx: &Context<'_>) -> bool {
+    pub(crate) fn may_end_epoch(&self, leader: &Leader, cx: &Context<'_>) -> bool {
         let Some(plan) = self.plan.as_ref().filter(|plan| plan.next.is_none()) else { return false };
         let waits_for_all = cx.now.mono.millis_since(plan.began) < LAG_MS_MAX;
         cx.core.storage.journal.is_idle() && cx.core.proposals.unsent.is_empty() && leader.is_done(waits_for_all)
     }
 
     /// The old epoch has ended for this server. Tells its learners, if it has any.
-    pub fn announce(
+    pub(crate) fn announce(
         &mut self,
         next: Epoch,
         successor: Option<ServerId>,
@@ -154,21 +154,21 @@ impl EpochChange {
         plan.successor = successor;
     }
 
-    pub fn end_plan(&mut self) {
+    pub(crate) fn end_plan(&mut self) {
         self.plan = None;
     }
 
     /// Ends the plan, and stops waiting for the learners to which it was announced.
-    pub fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         self.end_plan();
         self.triggers.awaited_learners.clear();
     }
 
-    pub fn on_term_begun(&mut self) {
+    pub(crate) fn on_term_begun(&mut self) {
         self.triggers.on_term_begun();
     }
 
-    pub fn on_role_ended(&mut self) {
+    pub(crate) fn on_role_ended(&mut self) {
         self.asked_successor = None;
     }
 }
@@ -177,7 +177,7 @@ impl EpochChange {
 impl EpochChange {
     /// Asks `wanted`, or the best follower, to lead next. `leader` is `None` unless this server is the established
     /// leader.
-    pub fn ask_successor(
+    pub(crate) fn ask_successor(
         &mut self,
         wanted: Option<ServerId>,
         leader: Option<&mut Leader>,
@@ -195,14 +195,14 @@ impl EpochChange {
     }
 
     /// On a follower, accepts the leader's request to lead next.
-    pub fn agree_to_lead(&mut self, me: ServerId, learner: &Learner, cx: &mut Context<'_>) {
+    pub(crate) fn agree_to_lead(&mut self, me: ServerId, learner: &Learner, cx: &mut Context<'_>) {
         self.asked_successor = Some((me, cx.now.mono));
         cx.steps.learner(|out| learner.say_prepared(out));
     }
 
     /// On the leader, handles a follower's agreement to lead. Plans the handover if that follower was asked, and has
     /// answered in time.
-    pub fn on_successor_prepared(&mut self, successor: ServerId, now: Instant) {
+    pub(crate) fn on_successor_prepared(&mut self, successor: ServerId, now: Instant) {
         let was_asked = self.asked_successor.is_some_and(|(asked, _)| asked == successor);
         if was_asked && self.was_successor_asked_within(PREPARE_MS_MAX, now) {
             self.asked_successor = None;
@@ -213,7 +213,7 @@ impl EpochChange {
 
 /// Why leadership cannot move now.
 #[derive(Debug, thiserror::Error)]
-pub enum TransferError {
+pub(crate) enum TransferError {
     #[error("a handover is under way")]
     UnderWay,
     #[error("this server does not lead")]

@@ -18,7 +18,7 @@ const DOUBLINGS_MAX: u32 = 7;
 const BACKOFF_RESET_MS: u64 = 3_600_000;
 
 #[derive(Default)]
-pub struct Priority {
+pub(crate) struct Priority {
     /// This member's `ringkeeper.leaderPriority`. 0 claims nothing.
     pub configured: u8,
     /// This member gave up the leadership for a reason other than priority, such as an operator's command. It claims no
@@ -40,7 +40,7 @@ pub struct Priority {
 impl Priority {
     /// Called at each tick of a learner, to put its priority into its lease requests. Also counts the voters that it
     /// reaches, so that the leader can check that a handover would exclude no follower.
-    pub fn claim(&mut self, requests: &mut LeaseRequests, ensemble: &mut Ensemble, cx: &mut Context<'_>) {
+    pub(crate) fn claim(&mut self, requests: &mut LeaseRequests, ensemble: &mut Ensemble, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         let is_suspended = || now < self.suspended_until && mark("a priority steps back");
         let abstains = self.is_waived || is_suspended();
@@ -59,18 +59,18 @@ impl Priority {
 
     /// Rule P4: if no quorum connected to this member as leader, it claims no priority for a time that doubles with
     /// each failure.
-    pub fn step_back(&mut self, now: Instant) {
+    pub(crate) fn step_back(&mut self, now: Instant) {
         self.suspended_until = now.plus_ms(timers::no_priority_ms(self.terms_without_quorum));
         self.terms_without_quorum = self.terms_without_quorum.saturating_add(1);
     }
 
-    pub fn on_leading(&mut self) {
+    pub(crate) fn on_leading(&mut self) {
         self.terms_without_quorum = 0;
         self.suspended_until = Instant::default();
     }
 
     /// The member that this leader should hand over to now. `Some` counts as a handover, even if that then fails.
-    pub fn take_due(&mut self, leader: &Leader, now: Instant) -> Option<ServerId> {
+    pub(crate) fn take_due(&mut self, leader: &Leader, now: Instant) -> Option<ServerId> {
         let since_handover_ms = now.millis_since(self.last_handover);
         let doublings =
             if since_handover_ms < BACKOFF_RESET_MS { self.recent_handover_count.min(DOUBLINGS_MAX) } else { 0 };

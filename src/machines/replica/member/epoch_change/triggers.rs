@@ -32,7 +32,7 @@ fn later_promise_pause_ms(skipped_epochs: i64) -> u64 {
 }
 
 #[derive(Default)]
-pub struct Triggers {
+pub(super) struct Triggers {
     /// The learners to which the present epoch was announced. The next rollover waits for them, because a learner that
     /// misses an epoch may have to disconnect its clients.
     pub awaited_learners: BTreeSet<ServerId>,
@@ -46,7 +46,7 @@ pub struct Triggers {
 
 impl Triggers {
     /// At each tick of a leader without a plan. Returns whether to plan an epoch now. `last`: its last proposal.
-    pub fn poll(&mut self, leader: &Leader, last: Zxid, settings: &EnsembleSettings, now: Instant) -> bool {
+    pub(super) fn poll(&mut self, leader: &Leader, last: Zxid, settings: &EnsembleSettings, now: Instant) -> bool {
         // `is_answered`: the leader is established, and a quorum answers it. Both are needed:
         // - Before it is established, `last` is from the previous epoch, and could trigger a second rollover.
         // - Without a quorum, it must disconnect its clients after syncLimit (invariant 37). A plan would delay that.
@@ -89,11 +89,11 @@ impl Triggers {
 
     /// Call when an epoch is announced. For the next second, a later promise triggers no further epoch. The learners
     /// are reconnecting in that time, and would miss a second announcement.
-    pub fn on_announced(&mut self, now: Instant) {
+    pub(super) fn on_announced(&mut self, now: Instant) {
         self.later_promise_pause_end = self.later_promise_pause_end.max(now.plus_ms(PLAN_MS_MAX));
     }
 
-    pub fn on_term_begun(&mut self) {
+    pub(super) fn on_term_begun(&mut self) {
         self.counter_exhausted_since = None;
         self.synced_at = None;
     }

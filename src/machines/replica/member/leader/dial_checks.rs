@@ -18,7 +18,7 @@ const FAILURES_UNTIL_CLOSED: u32 = 2;
 /// The checks of each voter's two ports. Keyed by its quorum link, so that a restart of the voter clears its failures.
 /// Empty unless this server leads.
 #[derive(Default)]
-pub struct PortChecks(BTreeMap<LinkId, (ServerId, [PortCheck; 2])>);
+pub(crate) struct PortChecks(BTreeMap<LinkId, (ServerId, [PortCheck; 2])>);
 
 #[derive(Default)]
 struct PortCheck {
@@ -31,7 +31,13 @@ struct PortCheck {
 }
 
 impl PortChecks {
-    pub fn tick(&mut self, leader: &mut Leader, ensemble: &mut Ensemble, links: &mut Links, cx: &mut Context<'_>) {
+    pub(crate) fn tick(
+        &mut self,
+        leader: &mut Leader,
+        ensemble: &mut Ensemble,
+        links: &mut Links,
+        cx: &mut Context<'_>,
+    ) {
         let view = &ensemble.settings.view;
         self.0.retain(|link, (voter, _)| leader.learners().has(*link) && view.is_voter(*voter));
         for (quorum_link, voter) in leader.ringkeeper_voters().filter(|(_, voter)| view.is_voter(*voter)) {
@@ -55,14 +61,14 @@ impl PortChecks {
         leader.set_undialable(self.closed_ports().map(|(voter, _)| voter).collect());
     }
 
-    pub fn on_connected(&mut self, link: LinkId, now: Instant) {
+    pub(crate) fn on_connected(&mut self, link: LinkId, now: Instant) {
         if let Some(check) = self.finish_attempt(link) {
             check.consecutive_failures = 0;
             check.next_attempt_at = now.plus_ms(PORT_CHECK_INTERVAL_MS);
         }
     }
 
-    pub fn on_failed(&mut self, link: LinkId) {
+    pub(crate) fn on_failed(&mut self, link: LinkId) {
         if let Some(check) = self.finish_attempt(link) {
             check.consecutive_failures = check.consecutive_failures.saturating_add(1);
         }
@@ -75,7 +81,7 @@ impl PortChecks {
     }
 
     /// Each address at which a voter cannot be reached.
-    pub fn closed_ports(&self) -> impl Iterator<Item = (ServerId, &PeerAddress)> {
+    pub(crate) fn closed_ports(&self) -> impl Iterator<Item = (ServerId, &PeerAddress)> {
         self.0.values().flat_map(|(voter, checks)| {
             let closed = checks.iter().filter(|check| check.consecutive_failures >= FAILURES_UNTIL_CLOSED);
             closed.flat_map(|check| &check.addresses).map(|address| (*voter, address))

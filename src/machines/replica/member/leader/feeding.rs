@@ -12,7 +12,7 @@ use crate::replica::member::role::Master;
 impl SyncHandler<'_> {
     /// Sends `server` everything after `learner_last`, its last transaction. If `is_disk_stalled`, the journal is not
     /// read, so the learner gets a snapshot unless the transactions in memory are enough.
-    pub fn synchronize(
+    pub(crate) fn synchronize(
         &mut self,
         link: LinkId,
         server: ServerId,
@@ -45,7 +45,7 @@ impl SyncHandler<'_> {
     }
 
     /// Handles a result from the thread that reads the journal.
-    pub fn on_stretch(&mut self, news: StretchNews, cx: &mut Context<'_>) {
+    pub(crate) fn on_stretch(&mut self, news: StretchNews, cx: &mut Context<'_>) {
         if let Some(link) = self.learner_sync.on_stretch(news, self.master.learners(), cx) {
             self.fall_back_to_snapshot(link, cx);
         }
@@ -53,7 +53,7 @@ impl SyncHandler<'_> {
 
     /// Stops reading the journal for this learner. The learner gets a snapshot instead, or is disconnected if it has
     /// already received part of the stretch.
-    pub fn cancel_journal_read(&mut self, link: LinkId, why: &str, cx: &mut Context<'_>) {
+    pub(crate) fn cancel_journal_read(&mut self, link: LinkId, why: &str, cx: &mut Context<'_>) {
         if let Some(link) = self.learner_sync.cancel_journal_read(link, why, self.master.learners(), cx) {
             self.fall_back_to_snapshot(link, cx);
         }
@@ -88,7 +88,7 @@ impl SyncHandler<'_> {
 
     /// Disconnects the learners whose queues or snapshots use too much memory (`zab/links.md`, "What a learner may
     /// cost").
-    pub fn drop_costly_learners(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn drop_costly_learners(&mut self, cx: &mut Context<'_>) {
         // The writes that pile up during a synchronization may reach `backlog_bytes_max`, and then enter the link's
         // queue. Allow as much again for new writes.
         let queue_bytes_max = 2 * self.ensemble.tuning.backlog_bytes_max;

@@ -30,7 +30,7 @@ use crate::replica::{CatchUp, Effects, StretchEffect, StretchNews, StretchOrder}
 /// during the transfer, and a quorum that needs this learner would be delayed.
 const JOURNAL_DIFF_ALLOWANCE_BYTES: u64 = 16 << 20;
 
-pub struct LearnerSync {
+pub(crate) struct LearnerSync {
     /// The latest committed transactions, without gaps. Between two roles, it also has the uncommitted transactions.
     committed_log: CommittedLog,
     /// The transactions that are logged but not known to be committed, in zxid order. Empty during an election, and on
@@ -50,7 +50,7 @@ pub struct LearnerSync {
 // The transactions in memory.
 impl LearnerSync {
     /// `recent`: the last logged transactions, which end at `last`.
-    pub fn new(last: Zxid, recent: Vec<(Zxid, Bytes)>, count_max: usize) -> LearnerSync {
+    pub(crate) fn new(last: Zxid, recent: Vec<(Zxid, Bytes)>, count_max: usize) -> LearnerSync {
         // The log starts after `first`. It is emptied below if it does not end at `last`.
         let first = recent.first().map_or(last, |(zxid, _)| Zxid(zxid.0 - 1));
         let mut committed_log = CommittedLog::new(first, count_max);
@@ -69,39 +69,39 @@ impl LearnerSync {
     }
 
     #[cfg(test)]
-    pub fn committed_log(&self) -> &CommittedLog {
+    pub(crate) fn committed_log(&self) -> &CommittedLog {
         &self.committed_log
     }
 
-    pub fn limit_bytes(&mut self, bytes: u64) {
+    pub(crate) fn limit_bytes(&mut self, bytes: u64) {
         self.committed_log.limit_bytes(bytes);
     }
 
-    pub fn on_logged(&mut self, zxid: Zxid, record: Bytes) {
+    pub(crate) fn on_logged(&mut self, zxid: Zxid, record: Bytes) {
         self.uncommitted.push_back((zxid, record));
     }
 
     /// Takes over the uncommitted proposals when this server stops leading.
-    pub fn set_uncommitted(&mut self, outstanding: VecDeque<(Zxid, Bytes)>) {
+    pub(crate) fn set_uncommitted(&mut self, outstanding: VecDeque<(Zxid, Bytes)>) {
         self.uncommitted = outstanding;
     }
 
-    pub fn first_uncommitted(&self) -> Option<Zxid> {
+    pub(crate) fn first_uncommitted(&self) -> Option<Zxid> {
         self.uncommitted.front().map(|(zxid, _)| *zxid)
     }
 
     /// The oldest uncommitted transaction, if it has this zxid.
-    pub fn take_uncommitted(&mut self, zxid: Zxid) -> Option<Bytes> {
+    pub(crate) fn take_uncommitted(&mut self, zxid: Zxid) -> Option<Bytes> {
         self.uncommitted.pop_front_if(|(first, _)| *first == zxid).map(|(_, record)| record)
     }
 
     #[inline(always)]
-    pub fn push_committed(&mut self, zxid: Zxid, record: Bytes) {
+    pub(crate) fn push_committed(&mut self, zxid: Zxid, record: Bytes) {
         self.committed_log.push(zxid, record);
     }
 
     /// `epoch` has begun. That commits everything of earlier epochs, and its own transactions up to `committed`.
-    pub fn commit_through(&mut self, epoch: Epoch, committed: Zxid) {
+    pub(crate) fn commit_through(&mut self, epoch: Epoch, committed: Zxid) {
         while let Some((zxid, record)) =
             self.uncommitted.pop_front_if(|(zxid, _)| Epoch::of(*zxid) < epoch || *zxid <= committed)
         {
@@ -111,7 +111,7 @@ impl LearnerSync {
 
     /// Moves the uncommitted transactions to `committed_log` between two roles. If this server leads next, it commits
     /// them. Another leader may truncate them.
-    pub fn move_uncommitted_to_log(&mut self) {
+    pub(crate) fn move_uncommitted_to_log(&mut self) {
         for (zxid, record) in std::mem::take(&mut self.uncommitted) {
             self.committed_log.push(zxid, record);
         }
@@ -119,13 +119,13 @@ impl LearnerSync {
 
     /// Undoes [`LearnerSync::move_uncommitted_to_log`] on a follower that has reconnected to the same leader. The
     /// `outstanding` proposals are still uncommitted there, and their COMMITs will follow.
-    pub fn mark_uncommitted_again(&mut self, committed: Zxid, outstanding: VecDeque<(Zxid, Bytes)>) {
+    pub(crate) fn mark_uncommitted_again(&mut self, committed: Zxid, outstanding: VecDeque<(Zxid, Bytes)>) {
         self.committed_log.forget_above(committed);
         self.uncommitted = outstanding;
     }
 
     /// The state was replaced by one that ends at `last`.
-    pub fn restart(&mut self, last: Zxid) {
+    pub(crate) fn restart(&mut self, last: Zxid) {
         self.uncommitted.clear();
         self.committed_log.restart(last);
     }
@@ -135,7 +135,7 @@ impl LearnerSync {
 impl LearnerSync {
     /// Queues the data that a learner lacks after `learner_last`, and returns the last zxid of that data. Returns
     /// `None`, and closes the link, if too many synchronizations are running.
-    pub fn begin(
+    pub(crate) fn begin(
         &mut self,
         link: LinkId,
         learner_last: Zxid,
@@ -261,14 +261,19 @@ impl LearnerSync {
     }
 
     /// The learner has taken the last chunk of its stretch: asks for the next one.
-    pub fn read_next_chunk(&mut self, link: LinkId, out: &mut Effects) {
+    pub(crate) fn read_next_chunk(&mut self, link: LinkId, out: &mut Effects) {
         self.reading_ms.get_or_insert(0);
         out.stretches.push(StretchEffect::ReadOn { link });
     }
 
     /// Handles a result from the reader of a stretch. Returns the learner's link if it needs a snapshot instead.
     #[must_use]
-    pub fn on_stretch(&mut self, news: StretchNews, learners: &mut Learners, cx: &mut Context<'_>) -> Option<LinkId> {
+    pub(crate) fn on_stretch(
+        &mut self,
+        news: StretchNews,
+        learners: &mut Learners,
+        cx: &mut Context<'_>,
+    ) -> Option<LinkId> {
         let now = cx.now.mono;
         let (StretchNews::Proven { link }
         | StretchNews::Refused { link, .. }
@@ -309,7 +314,7 @@ impl LearnerSync {
     /// Cancels a stretch. Returns the link if the learner can get a snapshot instead. A learner that has already
     /// received a part is disconnected.
     #[must_use]
-    pub fn cancel_journal_read(
+    pub(crate) fn cancel_journal_read(
         &mut self,
         link: LinkId,
         why: &str,
@@ -325,29 +330,29 @@ impl LearnerSync {
     }
 
     /// This link needs nothing more from the journal.
-    pub fn forget_journal_read(&mut self, link: LinkId, out: &mut Effects) {
+    pub(crate) fn forget_journal_read(&mut self, link: LinkId, out: &mut Effects) {
         if self.journal_reads.remove(&link).is_some() {
             out.stretches.push(StretchEffect::Forget { link });
         }
     }
 
-    pub fn reads_journal(&self) -> bool {
+    pub(crate) fn reads_journal(&self) -> bool {
         !self.journal_reads.is_empty()
     }
 
     /// The links whose stretches begin in a segment that has been purged.
-    pub fn links_with_purged_journal(&self, core: &Core) -> Vec<LinkId> {
+    pub(crate) fn links_with_purged_journal(&self, core: &Core) -> Vec<LinkId> {
         let is_purged = |first| !core.storage.journal.segments_from(Zxid::ZERO).contains(first);
         self.journal_reads.iter().filter(|(_, first)| is_purged(*first)).map(|(link, _)| *link).collect()
     }
 
-    pub fn tick(&mut self, elapsed_ms: u64) {
+    pub(crate) fn tick(&mut self, elapsed_ms: u64) {
         self.reading_ms = if self.reads_journal() { self.reading_ms.map(|ms| ms + elapsed_ms) } else { None };
         self.awaiting_first_read.retain(|link| self.journal_reads.contains_key(link));
     }
 
     /// If reading is stalled, begins no more stretches, and returns the links of those under way.
-    pub fn stop_slow_reads(&mut self) -> Vec<LinkId> {
+    pub(crate) fn stop_slow_reads(&mut self) -> Vec<LinkId> {
         if self.reading_ms.is_none_or(|ms| ms <= STALL_MS) {
             return Vec::new();
         }
@@ -355,7 +360,7 @@ impl LearnerSync {
         self.journal_reads.keys().copied().collect()
     }
 
-    pub fn on_epoch_begun(&mut self) {
+    pub(crate) fn on_epoch_begun(&mut self) {
         self.has_read_stalled = false;
     }
 }
@@ -389,7 +394,7 @@ impl Iterator for DiffChunks {
 
 /// Queues a snapshot of the tree in memory. The tree includes uncommitted proposals, so sending starts only once those
 /// are committed. The result is as for [`LearnerSync::begin`].
-pub fn send_snapshot(link: LinkId, master: &mut Master<'_>, cx: &mut Context<'_>) -> Option<Zxid> {
+pub(crate) fn send_snapshot(link: LinkId, master: &mut Master<'_>, cx: &mut Context<'_>) -> Option<Zxid> {
     admit_sync(link, SyncKind::Snap, master.learners(), cx)?;
     let core = &mut *cx.core;
     let zxid = core.zxids.proposed;

@@ -3,11 +3,11 @@
 //!
 //! Source: ZK: Leader, LearnerHandler, LeaderZooKeeperServer.
 
-pub mod dial_checks;
+pub(super) mod dial_checks;
 mod feeding;
-pub mod learner_sync;
-pub mod rejoins;
-pub mod sessions;
+pub(super) mod learner_sync;
+pub(super) mod rejoins;
+pub(super) mod sessions;
 
 use std::iter::{from_fn, once};
 use std::net::IpAddr;
@@ -243,7 +243,7 @@ impl Member {
 
 impl Master<'_> {
     /// Bytes from a learner.
-    pub fn on_bytes(&mut self, link: LinkId, bytes: &[u8], clients: &mut Clients, cx: &mut Context<'_>) {
+    pub(crate) fn on_bytes(&mut self, link: LinkId, bytes: &[u8], clients: &mut Clients, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         match self {
             Master::Leader(leader) => {

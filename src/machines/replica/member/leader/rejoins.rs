@@ -11,10 +11,10 @@ const FLAP_WINDOW_MS: u64 = 300_000;
 /// When each member has *joined* (begun to synchronize) in this epoch: the last [`FLAP_JOIN_COUNT`] times, oldest
 /// first.
 #[derive(Default)]
-pub struct Rejoins(BTreeMap<ServerId, VecDeque<Instant>>);
+pub(crate) struct Rejoins(BTreeMap<ServerId, VecDeque<Instant>>);
 
 impl Rejoins {
-    pub fn on_joined(&mut self, member: ServerId, now: Instant) {
+    pub(crate) fn on_joined(&mut self, member: ServerId, now: Instant) {
         let joins = self.0.entry(member).or_default();
         joins.push_back(now);
         joins.drain(..joins.len().saturating_sub(FLAP_JOIN_COUNT));
@@ -22,7 +22,7 @@ impl Rejoins {
 
     /// The members that flap, for the operator's reports only. A member stops flapping when it has stayed for twice the
     /// mean time between its joins: a crash loop would have brought it back by then.
-    pub fn flapping(&self, now: Instant) -> Vec<ServerId> {
+    pub(crate) fn flapping(&self, now: Instant) -> Vec<ServerId> {
         let flaps = |joins: &VecDeque<Instant>| {
             // A member with fewer joins has no such entry, and does not flap.
             joins.get(FLAP_JOIN_COUNT - 1).is_some_and(|last| {

@@ -19,7 +19,13 @@ use crate::replica::member::handlers::LeadHandler;
 use crate::replica::member::role::Master;
 
 /// Handles the operator's request to end a session, from this server or from a learner.
-pub fn end_as_leader(session: SessionId, by: &AuthIds, end_at: EndAt, leader: &mut Leader, cx: &mut Context<'_>) {
+pub(crate) fn end_as_leader(
+    session: SessionId,
+    by: &AuthIds,
+    end_at: EndAt,
+    leader: &mut Leader,
+    cx: &mut Context<'_>,
+) {
     if cx.core.end_for_operator(session, by, end_at, cx.now) {
         // Rule L7: list the session in the next leases, so that the client's member stops serving it.
         leader.note_expiry_of(session, cx.core.zxids.proposed);
@@ -28,7 +34,7 @@ pub fn end_as_leader(session: SessionId, by: &AuthIds, end_at: EndAt, leader: &m
 
 impl LeadHandler<'_> {
     /// A handshake of this leader's own client.
-    pub fn on_connect(&mut self, connect: &Connect, cx: &mut Context<'_>) {
+    pub(crate) fn on_connect(&mut self, connect: &Connect, cx: &mut Context<'_>) {
         let Connect { origin, session, timeout_ms, .. } = *connect;
         let wants_new_session = session == SessionId::NONE;
         if wants_new_session {
@@ -60,7 +66,7 @@ impl LeadHandler<'_> {
     }
 
     /// A learner asks whether the session that its client claims is alive.
-    pub fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
+    pub(crate) fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
         core.telemetry.metrics.count(Counter::RevalidateCount);
         // Rule V3: a learner that still has the session takes a refusal as a reason to close the connection.
@@ -95,7 +101,7 @@ impl LeadHandler<'_> {
 
     /// Updates the record of touches, and relays the new ones. Must come before each round of pings: a voter's answer
     /// then shows that it has the touches (rule E3).
-    pub fn relay_session_activity(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn relay_session_activity(&mut self, cx: &mut Context<'_>) {
         let views = self.ensemble.views();
         let quorum = ringkeeper_zab::sessions::Ensemble {
             quorum_confirmed_at: self.leader.led(),

@@ -20,10 +20,10 @@ use crate::replica::member::links::{LinkKind, Links};
 use crate::replica::{Effects, EnsembleSettings, PeerEffect};
 
 /// How often one attempt to follow may dial, before the server looks for a leader anew.
-pub const TRIES_MAX: u32 = 5;
+pub(crate) const TRIES_MAX: u32 = 5;
 
 /// The connection state that a learner keeps from one link to the next.
-pub struct Connector {
+pub(crate) struct Connector {
     rng: SplitMix64,
     /// The observer masters to try. Shuffled, so that not all observers begin with the same one.
     voters: Vec<ServerId>,
@@ -39,7 +39,7 @@ pub struct Connector {
 }
 
 /// The server that a learner connects to next.
-pub struct Route {
+pub(crate) struct Route {
     /// The leader, or an observer master.
     pub server: ServerId,
     pub attempts: ConnectAttempts,
@@ -55,7 +55,7 @@ struct PickedMaster {
 }
 
 impl Connector {
-    pub fn new(settings: &EnsembleSettings, seed: u64) -> Connector {
+    pub(crate) fn new(settings: &EnsembleSettings, seed: u64) -> Connector {
         let rng = SplitMix64(seed.wrapping_add(settings.me.0 as u64)); // Members may begin in the same millisecond.
         let mut connector = Connector {
             rng,
@@ -69,7 +69,7 @@ impl Connector {
         connector
     }
 
-    pub fn set_voters(&mut self, view: &View) {
+    pub(crate) fn set_voters(&mut self, view: &View) {
         self.voters = view.voters().collect();
         self.rng.shuffle(&mut self.voters);
         self.next_master_index = 0;
@@ -77,7 +77,13 @@ impl Connector {
     }
 
     /// Chooses whom to dial, and when. `candidates` has the addresses.
-    pub fn route(&mut self, leader: ServerId, candidates: &View, settings: &EnsembleSettings, now: Instant) -> Route {
+    pub(crate) fn route(
+        &mut self,
+        leader: ServerId,
+        candidates: &View,
+        settings: &EnsembleSettings,
+        now: Instant,
+    ) -> Route {
         self.failed_attempts += 1;
         let master = if self.tries_master(leader, settings) { self.pick_master(leader) } else { None };
         let master_id = master.map(|master| master.id);
@@ -128,39 +134,39 @@ impl Connector {
     }
 
     /// Makes the next attempt use the same observer master.
-    pub fn keep_master(&mut self) {
+    pub(crate) fn keep_master(&mut self) {
         self.next_master_index = self.voters.iter().position(|voter| Some(*voter) == self.last_master).unwrap_or(0);
     }
 
-    pub fn failed_attempts(&self) -> usize {
+    pub(crate) fn failed_attempts(&self) -> usize {
         self.failed_attempts
     }
 
-    pub fn on_epoch_begun(&mut self) {
+    pub(crate) fn on_epoch_begun(&mut self) {
         self.failed_attempts = 0;
     }
 
     /// The next link to the leader asks for a snapshot.
-    pub fn ask_for_snapshot(&mut self) {
+    pub(crate) fn ask_for_snapshot(&mut self) {
         self.wants_snapshot = true;
     }
 
-    pub fn take_snapshot_request(&mut self) -> bool {
+    pub(crate) fn take_snapshot_request(&mut self) -> bool {
         std::mem::take(&mut self.wants_snapshot)
     }
 
-    pub fn random_delay_ms(&mut self, below_ms: u64) -> u64 {
+    pub(crate) fn random_delay_ms(&mut self, below_ms: u64) -> u64 {
         self.rng.below(below_ms)
     }
 
     /// Returns a random number without advancing the generator.
-    pub fn peek_random(&self) -> u64 {
+    pub(crate) fn peek_random(&self) -> u64 {
         self.rng.clone().next_u64()
     }
 }
 
 /// A learner's link to its leader or observer master.
-pub struct LeaderConnection {
+pub(crate) struct LeaderConnection {
     /// The link of the latest attempt. A placeholder until the first attempt.
     link: LinkId,
     attempts: ConnectAttempts,
@@ -172,20 +178,20 @@ pub struct LeaderConnection {
 }
 
 impl LeaderConnection {
-    pub fn new(attempts: ConnectAttempts, choice: LeaderChoice) -> LeaderConnection {
+    pub(crate) fn new(attempts: ConnectAttempts, choice: LeaderChoice) -> LeaderConnection {
         // The link gets its number with the first attempt.
         LeaderConnection { link: LinkId(0), attempts, choice, requests: None }
     }
 
-    pub fn is_appointed(&self) -> bool {
+    pub(crate) fn is_appointed(&self) -> bool {
         self.choice == LeaderChoice::Appointed
     }
 
-    pub fn addresses(&self) -> &[PeerAddress] {
+    pub(crate) fn addresses(&self) -> &[PeerAddress] {
         &self.attempts.to
     }
 
-    pub fn connect_when_due(&mut self, links: &mut Links, ids: &mut LinkIds, cx: &mut Context<'_>) {
+    pub(crate) fn connect_when_due(&mut self, links: &mut Links, ids: &mut LinkIds, cx: &mut Context<'_>) {
         if let Some((to, timeout_ms)) = self.attempts.take_due(cx.now.mono) {
             self.link = ids.next();
             links.set(self.link, LinkKind::Leader);
@@ -194,22 +200,22 @@ impl LeaderConnection {
     }
 
     /// Returns whether there will be another attempt.
-    pub fn on_dial_failed(&mut self, now: Instant, delay_ms: u64) -> bool {
+    pub(crate) fn on_dial_failed(&mut self, now: Instant, delay_ms: u64) -> bool {
         self.attempts.on_failed(now, delay_ms)
     }
 
     /// The attempts so far no longer count towards [`TRIES_MAX`]. The deadline stays.
-    pub fn forget_attempts(&mut self) {
+    pub(crate) fn forget_attempts(&mut self) {
         self.attempts.tries = 0;
     }
 
     /// From now on acknowledgements and reports overtake the requests of clients.
-    pub fn queue_requests(&mut self, backlog_bytes_max: usize) {
+    pub(crate) fn queue_requests(&mut self, backlog_bytes_max: usize) {
         self.requests.get_or_insert_with(|| SendQueue::new(backlog_bytes_max));
     }
 
     /// Sends a packet. Client requests go through the queue, if there is one, and all other packets bypass it.
-    pub fn send(&mut self, bytes: Bytes, out: &mut Effects) {
+    pub(crate) fn send(&mut self, bytes: Bytes, out: &mut Effects) {
         match &mut self.requests {
             Some(queue) if is_client_request(&bytes) => {
                 let fits = queue.push(bytes, Instant::default(), effects_of(self.link, out));
@@ -222,7 +228,7 @@ impl LeaderConnection {
         }
     }
 
-    pub fn on_drained(&mut self, out: &mut Effects) {
+    pub(crate) fn on_drained(&mut self, out: &mut Effects) {
         if let Some(queue) = &mut self.requests {
             queue.on_drained(effects_of(self.link, out));
         }
@@ -247,7 +253,7 @@ fn effects_of(link: LinkId, out: &mut Effects) -> impl FnMut(ToDriver) {
 
 /// Attempts to connect to one server.
 #[derive(Debug)]
-pub struct ConnectAttempts {
+pub(crate) struct ConnectAttempts {
     to: Vec<PeerAddress>,
     /// The attempts that count towards `TRIES_MAX`.
     tries: u32,

@@ -31,7 +31,7 @@ const STAGGER_MS: u64 = 2_000;
 const POLL_MS: u64 = 500;
 
 /// What the caller does with the transaction.
-pub enum DigestCheck {
+pub(crate) enum DigestCheck {
     /// The digests match, or the transaction has no comparable digest.
     LogUnchanged,
     /// The digests differ, and the member stays. If the digest were logged, the same mismatch would fail the replay of
@@ -52,7 +52,7 @@ struct Mismatch {
 }
 
 #[derive(Default)]
-pub struct Digests {
+pub(crate) struct Digests {
     /// Set from a snapshot until a digest matches, or until UPTODATE. Apache's snapshots are fuzzy: they may already
     /// contain some of the transactions that follow. All of those precede UPTODATE.
     is_fuzzy: bool,
@@ -63,22 +63,22 @@ pub struct Digests {
 }
 
 impl Digests {
-    pub fn on_snapshot(&mut self) {
+    pub(crate) fn on_snapshot(&mut self) {
         (self.is_fuzzy, self.has_common_state) = (true, true);
     }
 
-    pub fn on_up_to_date(&mut self) {
+    pub(crate) fn on_up_to_date(&mut self) {
         if self.is_fuzzy && mark("a snapshot is exact at UPTODATE") {
             self.is_fuzzy = false;
         }
     }
 
-    pub fn is_fuzzy(&self) -> bool {
+    pub(crate) fn is_fuzzy(&self) -> bool {
         self.is_fuzzy
     }
 
     /// Compares this tree's digest with the leader's, after the transaction `zxid` was applied.
-    pub fn check(
+    pub(crate) fn check(
         &mut self,
         (zxid, leader_digest): (Zxid, Option<TxnDigest>),
         learner: &Learner,
@@ -145,7 +145,7 @@ impl Digests {
     }
 
     /// Records that `server` follows the same leader, or is that leader.
-    pub fn on_voter_with_same_leader(&mut self, server: ServerId) {
+    pub(crate) fn on_voter_with_same_leader(&mut self, server: ServerId) {
         if let Some(mismatch) = &mut self.mismatch {
             mismatch.voters_with_leader.insert(server);
         }
@@ -173,7 +173,7 @@ impl Digests {
 /// Under Apache, other ringkeeper voters may have the same mismatch, and must not all leave at once. So a member relies
 /// only on Apache voters and on voters with a lower id. For example, with Apache leader 3, server 2 may leave because 1
 /// and 3 are a quorum. Server 1 stays, because it cannot rely on 2. Under a ringkeeper leader, any voter counts.
-pub fn resync_if_quorum_remains(
+pub(crate) fn resync_if_quorum_remains(
     following: &mut Following,
     ensemble: &mut Ensemble,
     cx: &mut Context<'_>,

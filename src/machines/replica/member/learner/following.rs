@@ -28,7 +28,7 @@ use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 
 /// Created for each attempt to follow a leader, and dropped when the role ends.
-pub struct Following {
+pub(crate) struct Following {
     /// The Zab state machine for the link.
     pub learner: Learner,
     /// The link and the attempts to connect it.
@@ -69,7 +69,7 @@ pub struct Following {
 }
 
 impl Following {
-    pub fn new(learner: Learner, connection: LeaderConnection, now: Instant) -> Following {
+    pub(crate) fn new(learner: Learner, connection: LeaderConnection, now: Instant) -> Following {
         Following {
             learner,
             connection,
@@ -93,24 +93,24 @@ impl Following {
     }
 
     /// The leader's epoch; negative until [`Following::knows_epoch`].
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         Epoch(self.learner.epoch())
     }
 
-    pub fn knows_epoch(&self) -> bool {
+    pub(crate) fn knows_epoch(&self) -> bool {
         self.epoch() >= Epoch::ZERO
     }
 
     /// The server at the other end of the link: the leader, or this observer's master.
-    pub fn source(&self) -> ServerId {
+    pub(crate) fn source(&self) -> ServerId {
         self.learner.leader()
     }
 
-    pub fn is_up_to_date(&self) -> bool {
+    pub(crate) fn is_up_to_date(&self) -> bool {
         self.is_up_to_date
     }
 
-    pub fn tick(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         cx.steps.learner(|out| self.learner.on_tick(cx.now.mono, out));
         let Some(master) = &mut self.master else { return };
         // Rule S3: a master that reaches neither leader nor voters stops pinging, so that its observers look for
@@ -123,7 +123,7 @@ impl Following {
 
     /// Handles a notification in which `from` says whom it follows. `leader` is the ensemble's leader, even if this
     /// server is connected to an observer master.
-    pub fn on_notification(&mut self, from: ServerId, notification: &Notification, leader: ServerId) {
+    pub(crate) fn on_notification(&mut self, from: ServerId, notification: &Notification, leader: ServerId) {
         if notification.leader == self.source() && notification.state != PeerState::Looking {
             // After a digest mismatch, this member leaves to fetch a snapshot only if enough others stay with the
             // leader. Count the sender as staying.
@@ -137,12 +137,12 @@ impl Following {
 
     /// After DIFF or TRUNC, treats everything up to `last` as committed, because the leader's log continues from there.
     /// The leader does not repeat a COMMIT that was lost with the previous link.
-    pub fn continue_from(&mut self, last: Zxid) {
+    pub(crate) fn continue_from(&mut self, last: Zxid) {
         self.committed = last;
     }
 
     /// Handles UPTODATE. Returns the last zxid that the leader has reported as committed.
-    pub fn on_up_to_date(&mut self, epoch: Epoch, settings: &EnsembleSettings, cx: &mut Context<'_>) -> Zxid {
+    pub(crate) fn on_up_to_date(&mut self, epoch: Epoch, settings: &EnsembleSettings, cx: &mut Context<'_>) -> Zxid {
         self.is_up_to_date = true;
         let took_ms = cx.now.mono.millis_since(self.started_at);
         tracing::info!(leader = %self.source(), epoch = epoch.0, took_ms, "following");
@@ -152,12 +152,12 @@ impl Following {
     }
 
     /// Whether this learner is up to date, and `zxid` is not known to be committed.
-    pub fn awaits_commit(&self, zxid: Zxid) -> bool {
+    pub(crate) fn awaits_commit(&self, zxid: Zxid) -> bool {
         self.is_up_to_date && zxid > self.committed
     }
 
     /// Records that `zxid` is committed. Returns false if that was known already.
-    pub fn advance_committed(&mut self, zxid: Zxid) -> bool {
+    pub(crate) fn advance_committed(&mut self, zxid: Zxid) -> bool {
         let is_new = zxid > self.committed;
         self.committed = self.committed.max(zxid);
         is_new
@@ -165,37 +165,37 @@ impl Following {
 
     /// Records that the leader itself counts `zxid` as committed, once it has a quorum.
     #[inline]
-    pub fn on_committed_by_leader(&mut self, zxid: Zxid) {
+    pub(crate) fn on_committed_by_leader(&mut self, zxid: Zxid) {
         self.committed_by_leader = self.committed_by_leader.max(zxid);
     }
 
     /// Valid after UPTODATE, which commits all earlier epochs.
     #[inline]
-    pub fn committed_by_leader(&self) -> Zxid {
+    pub(crate) fn committed_by_leader(&self) -> Zxid {
         self.committed_by_leader.max(self.epoch().begin())
     }
 
     /// Records that the next commit activates a list of servers under which `leader` leads.
-    pub fn set_designated_leader(&mut self, leader: ServerId) {
+    pub(crate) fn set_designated_leader(&mut self, leader: ServerId) {
         self.designated = Some(leader);
     }
 
-    pub fn take_designated(&mut self) -> Option<ServerId> {
+    pub(crate) fn take_designated(&mut self) -> Option<ServerId> {
         self.designated.take()
     }
 
     /// Records live sessions, each with its timeout. The leader is told with the next pong or request for a lease.
-    pub fn touch(&mut self, sessions: impl IntoIterator<Item = (SessionId, i32)>) {
+    pub(crate) fn touch(&mut self, sessions: impl IntoIterator<Item = (SessionId, i32)>) {
         self.unreported_sessions.extend(sessions);
     }
 
-    pub fn on_ping(&mut self, zxid: Zxid, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+    pub(crate) fn on_ping(&mut self, zxid: Zxid, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         self.unanswered_pings.push(zxid);
         self.answer_pings(settings, cx);
     }
 
     /// Answers the waiting pings. Does nothing while a list of servers is being written.
-    pub fn answer_pings(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+    pub(crate) fn answer_pings(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         if !cx.core.storage.awaits_server_list_write() {
             for zxid in std::mem::take(&mut self.unanswered_pings) {
                 self.pong(zxid, settings, cx);
@@ -204,7 +204,7 @@ impl Following {
     }
 
     /// Reports all touched sessions without waiting for a ping.
-    pub fn flush_touches(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+    pub(crate) fn flush_touches(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         while !self.unreported_sessions.is_empty() {
             // `Zxid::NONE` shows that the packet answers no ping.
             self.pong(Zxid::NONE, settings, cx);
@@ -224,7 +224,7 @@ impl Following {
 // As observer master.
 impl Following {
     /// This server is up to date. From now on observers may learn from it, if `observerMasterPort` is set.
-    pub fn serve_observers(&mut self, ensemble: &Ensemble, cx: &Context<'_>) {
+    pub(crate) fn serve_observers(&mut self, ensemble: &Ensemble, cx: &Context<'_>) {
         let settings = &ensemble.settings;
         if settings.observer_master_port.is_some() && !settings.observer {
             let view = settings.view.clone();
@@ -237,38 +237,44 @@ impl Following {
     }
 
     /// `None` if this server is not an observer master.
-    pub fn master(&mut self) -> Option<&mut ObserverMaster> {
+    pub(crate) fn master(&mut self) -> Option<&mut ObserverMaster> {
         self.master.as_deref_mut()
     }
 
     /// `None` if this server is not an observer master.
-    pub fn observers(&self) -> Option<&Learners> {
+    pub(crate) fn observers(&self) -> Option<&Learners> {
         self.master.as_ref().map(|master| master.learners())
     }
 
     /// How many observers learn from this server and are up to date.
-    pub fn observer_count(&self) -> Option<u64> {
+    pub(crate) fn observer_count(&self) -> Option<u64> {
         Some(self.observers()?.reports().filter(|learner| learner.synced).count() as u64)
     }
 
-    pub fn set_view(&mut self, view: &Arc<View>) {
+    pub(crate) fn set_view(&mut self, view: &Arc<View>) {
         if let Some(master) = &mut self.master {
             master.set_view(view.clone());
         }
     }
 
-    pub fn inform_observers(&mut self, zxid: Zxid, record: &Bytes, designated: Option<ServerId>, cx: &mut Context<'_>) {
+    pub(crate) fn inform_observers(
+        &mut self,
+        zxid: Zxid,
+        record: &Bytes,
+        designated: Option<ServerId>,
+        cx: &mut Context<'_>,
+    ) {
         if let Some(master) = &mut self.master {
             cx.steps.master(|out| master.on_commit(zxid, record, designated, out));
         }
     }
 
-    pub fn record_session_requester(&mut self, session: SessionId, observer: LinkId) {
+    pub(crate) fn record_session_requester(&mut self, session: SessionId, observer: LinkId) {
         self.session_requesters.insert(session, observer);
     }
 
     /// Returns the observer that asked to create this session. Call when the leader has created or refused the session.
-    pub fn take_session_requester(&mut self, session: SessionId) -> Option<LinkId> {
+    pub(crate) fn take_session_requester(&mut self, session: SessionId) -> Option<LinkId> {
         self.session_requesters.remove(&session)
     }
 }

@@ -39,20 +39,20 @@ use crate::replica::member::epoch_change::homes::rebind_session_to_link;
 use crate::replica::member::events::Context;
 use crate::replica::member::handlers::FollowHandler;
 
-pub fn create_session_request(session: SessionId, timeout_ms: i32, origin: Origin) -> Request {
+pub(crate) fn create_session_request(session: SessionId, timeout_ms: i32, origin: Origin) -> Request {
     let op = OpCode::CreateSession;
     let body = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
     Request::Write(Submit { origin, session, xid: Xid(0), op, body, ids: AuthIds::default() }, None)
 }
 
-pub fn create_session_timeout_ms(creation: &Submit) -> i32 {
+pub(crate) fn create_session_timeout_ms(creation: &Submit) -> i32 {
     Reader::new(&creation.body).i32().expect("this member has made the request")
 }
 
 impl Requests {
     /// Sends a request to the leader, and tracks it until it is answered.
     #[inline(always)]
-    pub fn send(&mut self, mut request: Request, learner: &mut Learner, cx: &mut Context<'_>) {
+    pub(crate) fn send(&mut self, mut request: Request, learner: &mut Learner, cx: &mut Context<'_>) {
         let is_sync = matches!(request, Request::Sync(_));
         match &mut request {
             Request::Write(submit, _) | Request::Sync(submit) => {
@@ -75,12 +75,12 @@ impl Requests {
 
 impl FollowHandler<'_> {
     #[inline(always)]
-    pub fn send(&mut self, request: Request, cx: &mut Context<'_>) {
+    pub(crate) fn send(&mut self, request: Request, cx: &mut Context<'_>) {
         self.clients.requests.send(request, &mut self.following.learner, cx);
     }
 
     /// As observer master: passes on a request of an observer's client. The observer keeps track of its writes itself.
-    pub fn relay(&mut self, link: LinkId, mut request: Forwarded, ids: AuthIds, cx: &mut Context<'_>) {
+    pub(crate) fn relay(&mut self, link: LinkId, mut request: Forwarded, ids: AuthIds, cx: &mut Context<'_>) {
         if request.op == OpCode::Sync.code() {
             self.clients.requests.push(Request::ObserverSync(link), State::Sent);
             return cx.steps.forward(&request, &ids);
@@ -117,7 +117,7 @@ impl FollowHandler<'_> {
     /// Applies a transaction of the leader to the tree. Returns the answer for its client, if that is connected here.
     ///
     /// `writers.on_proposed` records the transaction's author for `ringkeeper history`, if known.
-    pub fn apply_and_answer(
+    pub(crate) fn apply_and_answer(
         &mut self,
         header: &TxnHeader,
         txn: &Txn<'_>,
@@ -212,7 +212,7 @@ impl FollowHandler<'_> {
     }
 
     /// The leader has answered the oldest `sync`.
-    pub fn on_synced(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn on_synced(&mut self, cx: &mut Context<'_>) {
         match self.clients.requests.take_sync() {
             Some(Request::Sync(sync)) => cx.core.answer_now(sync.origin, sync_answer(sync).kind, cx.out),
             Some(Request::ObserverSync(link)) => {

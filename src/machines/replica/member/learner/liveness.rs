@@ -17,7 +17,7 @@ use crate::replica::member::role::RoleExit;
 
 impl LivenessHandler<'_> {
     /// Checks the leader's silence. Returns an error if this member must leave its role.
-    pub fn tick(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(crate) fn tick(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let now = cx.now.mono;
         let probe = self.next_probe(now);
         let is_overdue = if self.following.is_up_to_date() {
@@ -97,7 +97,7 @@ impl LivenessHandler<'_> {
         self.ensemble.voting.redial_hanging(cx);
     }
 
-    pub fn on_notification(
+    pub(crate) fn on_notification(
         &mut self,
         from: ServerId,
         notification: &Notification,
@@ -134,7 +134,7 @@ impl LivenessHandler<'_> {
 
     /// Returns the reason to leave a silent leader. Also records the silence, which may affect the leader timeout and
     /// the next election.
-    pub fn leave_silent_leader(&mut self, why: String, cx: &mut Context<'_>) -> RoleExit {
+    pub(crate) fn leave_silent_leader(&mut self, why: String, cx: &mut Context<'_>) -> RoleExit {
         let source = self.following.source();
         if self.following.is_up_to_date() {
             self.false_alarms.on_leader_left(source, self.following.suspicion.since().unwrap_or(cx.now.mono));
@@ -146,7 +146,7 @@ impl LivenessHandler<'_> {
     }
 
     /// Retries a failed connection attempt. If an established link has closed, leaves the leader at once (rule S4).
-    pub fn on_link_closed(&mut self, now: Instant) -> Result<(), RoleExit> {
+    pub(crate) fn on_link_closed(&mut self, now: Instant) -> Result<(), RoleExit> {
         let LivenessHandler { following, ensemble, .. } = self;
         // An appointed leader, as in a handover, may not have taken its role yet. It then accepts the connection and
         // closes it. Treat that as a failed attempt, and retry.
@@ -169,7 +169,12 @@ impl LivenessHandler<'_> {
     /// Handles a vote that shows that `voter` is in an election. If this member is waiting to join that very server,
     /// and the server is not going to lead, the wait ends. `has_better`: the vote is for a better candidate than the
     /// one elected here.
-    pub fn on_voter_looks(&mut self, voter: ServerId, has_better: bool, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(crate) fn on_voter_looks(
+        &mut self,
+        voter: ServerId,
+        has_better: bool,
+        cx: &mut Context<'_>,
+    ) -> Result<(), RoleExit> {
         let following = &*self.following;
         let is_awaited_leader = voter == following.source() && !following.knows_epoch();
         // An appointed leader skips the election. If it votes nevertheless, it has lost the appointment, as by a

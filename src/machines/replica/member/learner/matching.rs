@@ -10,7 +10,7 @@ use ringkeeper_wire::codec::txn::Txn;
 
 /// Returns false if the request `op` with the body `record` cannot have produced `txn`. An error matches any request.
 #[inline(never)]
-pub fn may_have_caused(op: OpCode, record: &[u8], txn: &Txn<'_>) -> bool {
+pub(super) fn may_have_caused(op: OpCode, record: &[u8], txn: &Txn<'_>) -> bool {
     let record = Reader::new(record);
     match (op, txn) {
         (_, Txn::Error { .. })

@@ -8,16 +8,16 @@
 //!
 //! Source: ZK: Learner.syncWithLeader, Follower, Observer, FollowerZooKeeperServer.
 
-pub mod dialling;
-pub mod digests;
-pub mod following;
-pub mod forwarding;
+pub(super) mod dialling;
+pub(super) mod digests;
+pub(super) mod following;
+pub(super) mod forwarding;
 mod liveness;
 mod matching;
 mod rejoin;
-pub mod replacement;
+pub(super) mod replacement;
 mod sessions;
-pub mod sync;
+pub(super) mod sync;
 mod truncation;
 
 use ringkeeper_state::mail::Service;
@@ -217,7 +217,7 @@ impl Member {
 impl FollowHandler<'_> {
     /// Handles bytes from the leader. Beside Zab's packets, they may carry the author of each transaction, and the
     /// sessions' touches, which this member needs if it leads next.
-    pub fn on_bytes(&mut self, bytes: &[u8], cx: &mut Context<'_>) {
+    pub(super) fn on_bytes(&mut self, bytes: &[u8], cx: &mut Context<'_>) {
         cx.steps.learner(|out| self.following.learner.on_bytes(bytes, cx.now.mono, out));
         writers::receive_authors(self.following, cx);
         let leases = &mut self.clients.leases;

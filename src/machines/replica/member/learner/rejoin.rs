@@ -15,7 +15,7 @@ use crate::replica::member::events::Context;
 use crate::replica::member::handlers::FollowHandler;
 
 /// Lasts until the leader has repeated this follower's last proposal.
-pub struct Rejoin {
+pub(crate) struct Rejoin {
     /// The last commit that the leader or this follower knew of at TRUNC. Never changes.
     committed: Zxid,
     /// The proposals that the leader has sent again, in order. All are above `committed`.
@@ -25,7 +25,7 @@ pub struct Rejoin {
 impl FollowHandler<'_> {
     /// TRUNC has come. Begins a [`Rejoin`] if the proposals after `truncate_zxid` can stay, and truncates them
     /// otherwise.
-    pub fn on_truncate(&mut self, truncate_zxid: Zxid, cx: &mut Context<'_>) {
+    pub(crate) fn on_truncate(&mut self, truncate_zxid: Zxid, cx: &mut Context<'_>) {
         let epoch = self.following.epoch();
         let last_zxid = cx.core.zxids.proposed;
         // Rule C4: with `ringkeeper.earlyCommit`, this follower may have committed more than the leader, and keeps
@@ -54,7 +54,7 @@ impl FollowHandler<'_> {
 
     /// A proposal that this follower has logged already.
     #[cold]
-    pub fn on_repeated_proposal(&mut self, zxid: Zxid, record: Bytes, cx: &mut Context<'_>) {
+    pub(crate) fn on_repeated_proposal(&mut self, zxid: Zxid, record: Bytes, cx: &mut Context<'_>) {
         let Some(mut rejoin) = self.following.rejoin.take() else { return };
         if zxid > rejoin.committed {
             rejoin.resent_proposals.push_back((zxid, record));

@@ -23,7 +23,7 @@ const REPLACED: &str = "this server's data is replaced";
 impl FollowHandler<'_> {
     /// Handles the next bytes of the leader's snapshot. Once the snapshot is complete, it replaces the state in memory.
     /// Any bytes after its end are packets, which go to the Zab learner. `current` is this member's currentEpoch.
-    pub fn on_snapshot_bytes(
+    pub(crate) fn on_snapshot_bytes(
         &mut self,
         bytes: &[u8],
         current: Epoch,
@@ -163,7 +163,7 @@ impl Member {
 }
 
 /// The core's state has been replaced. Resets all that the member and the shards have derived from the old one.
-pub fn reset_derived_state(ensemble: &mut Ensemble, learner_sync: &mut LearnerSync, cx: &mut Context<'_>) {
+pub(crate) fn reset_derived_state(ensemble: &mut Ensemble, learner_sync: &mut LearnerSync, cx: &mut Context<'_>) {
     ensemble.voting.on_tree_replaced();
     cx.core.tree.checkpoint(cx.core.zxids.proposed);
     ensemble.load_pending_view(cx.core, cx.now, cx.out);

@@ -21,7 +21,7 @@ use crate::replica::member::writers;
 
 impl FollowHandler<'_> {
     /// A createSession has come. `answer` is for its client, if that is connected here.
-    pub fn on_session_opened(
+    pub(crate) fn on_session_opened(
         &mut self,
         header: &TxnHeader,
         timeout_ms: i32,
@@ -52,7 +52,7 @@ impl FollowHandler<'_> {
     }
 
     /// A closeSession has come. Returns the hang-up for the session's connection, if that is here.
-    pub fn on_session_closed(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
+    pub(crate) fn on_session_closed(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
         let session = header.session;
         core.save_session_for_undo(header.zxid, session);
         let connection = core.sessions.close(session);
@@ -63,7 +63,7 @@ impl FollowHandler<'_> {
 
     /// Rule O2: a logged move closes the session's old connection. Returns the hang-up if that connection is on this
     /// server. Later transactions belong to the new connection, which may use the same xids.
-    pub fn on_session_moved(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
+    pub(crate) fn on_session_moved(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
         // A leader that knows of no eviction has let the client return. Otherwise the eviction follows this move.
         core.sessions.evicted.remove(&header.session);
         self.clients.requests.for_handshakes(header.session, |handshake| {
@@ -78,7 +78,7 @@ impl FollowHandler<'_> {
     }
 
     /// Forwards a handshake, because only the leader creates and revalidates global sessions.
-    pub fn on_connect(&mut self, connect: &Connect, cx: &mut Context<'_>) {
+    pub(crate) fn on_connect(&mut self, connect: &Connect, cx: &mut Context<'_>) {
         let wants_new_session = connect.session == SessionId::NONE;
         let request = if wants_new_session {
             create_session_request(cx.core.sessions.new_id(), connect.timeout_ms, connect.origin)
@@ -89,7 +89,7 @@ impl FollowHandler<'_> {
     }
 
     /// The leader has said whether a session is alive.
-    pub fn on_revalidated(&mut self, answer: Revalidated, cx: &mut Context<'_>) {
+    pub(crate) fn on_revalidated(&mut self, answer: Revalidated, cx: &mut Context<'_>) {
         let Revalidated { session, valid } = answer;
         let Some(handshake) = self.clients.requests.take_handshake(session, State::Sent) else { return };
         let Handshake { requester, timeout_ms, move_count, last_move, .. } = handshake;
@@ -143,20 +143,20 @@ impl FollowHandler<'_> {
 
 // The lease; see `clients/leases.rs`.
 impl FollowHandler<'_> {
-    pub fn request_lease_when_due(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn request_lease_when_due(&mut self, cx: &mut Context<'_>) {
         if self.clients.leases.is_request_due(self.following, cx.now.mono) {
             self.request_lease(None, cx);
         }
     }
 
     /// Requests a lease, on behalf of `observer` if given.
-    pub fn request_lease(&mut self, observer: Option<LinkId>, cx: &mut Context<'_>) {
+    pub(crate) fn request_lease(&mut self, observer: Option<LinkId>, cx: &mut Context<'_>) {
         self.clients.leases.request(observer, self.ensemble.identity(), self.following, &self.ensemble.settings, cx);
     }
 
     /// Handles the answer to the oldest lease request. Its `terms` are ringkeeper's extra fields, such as the ensemble
     /// identity. An Apache leader sends none.
-    pub fn on_lease_granted(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(crate) fn on_lease_granted(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let FollowHandler { following, ensemble, clients, .. } = self;
         let terms = following.learner.terms();
         let identity = terms.and_then(|terms| terms.identity);

@@ -13,7 +13,7 @@ use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 
 #[derive(Default)]
-pub struct Synchronization {
+pub(crate) struct Synchronization {
     /// The zxid of SNAP, and the decoder of its stream. Set only from SNAP to the end of the stream.
     snapshot: Option<(Zxid, Box<StreamReader>)>,
     /// The snapshot lacks something that this disk has. So the old files are set aside for the operator.
@@ -28,14 +28,14 @@ pub struct Synchronization {
 
 impl Synchronization {
     /// SNAP: the leader's state at `zxid` follows as a stream.
-    pub fn await_snapshot(&mut self, zxid: Zxid, core: &Core) {
+    pub(crate) fn await_snapshot(&mut self, zxid: Zxid, core: &Core) {
         tracing::info!(mode = "Snap", %zxid, "synchronizing");
         let reader = StreamReader::new(core.tree.rules(), RECORD_BYTES_MAX);
         self.snapshot = Some((zxid, Box::new(reader)));
     }
 
     /// Once the snapshot is whole, returns it, and how many of these bytes belong to it.
-    pub fn read_snapshot(
+    pub(crate) fn read_snapshot(
         &mut self,
         bytes: &[u8],
         now: WallMs,
@@ -53,7 +53,7 @@ impl Synchronization {
 
     /// Decides whether the old files and their history are kept when `snapshot` replaces the data. `is_contradicted`
     /// means that the snapshot lacks a committed write of that data, as after a restore.
-    pub fn decide_old_file_retention(
+    pub(crate) fn decide_old_file_retention(
         &mut self,
         snapshot: &Loaded,
         is_contradicted: bool,
@@ -79,14 +79,14 @@ impl Synchronization {
         self.drops_history = has_digest_differed || may_be_other_ensemble || is_released;
     }
 
-    pub fn on_new_leader(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {
+    pub(crate) fn on_new_leader(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {
         self.last_zxid_before_newleader = cx.core.storage.journal.last_appended();
         self.persist_then_ack(learner, cx);
     }
 
     /// Acknowledges NEWLEADER once everything before it is durable. Does not wait for later proposals, because under
     /// load the journal is never idle.
-    pub fn persist_then_ack(&self, learner: &mut Learner, cx: &mut Context<'_>) {
+    pub(crate) fn persist_then_ack(&self, learner: &mut Learner, cx: &mut Context<'_>) {
         let Context { core, now, out, steps } = cx;
         // A new list of servers must be durable before the acknowledgement, like the data.
         if !learner.is_settling() || core.storage.awaits_server_list_write() {
@@ -111,11 +111,11 @@ impl Synchronization {
         }
     }
 
-    pub fn on_replacement_durable(&mut self) {
+    pub(crate) fn on_replacement_durable(&mut self) {
         self.is_replacement_durable = true;
     }
 
-    pub fn is_replacement_durable(&self) -> bool {
+    pub(crate) fn is_replacement_durable(&self) -> bool {
         self.is_replacement_durable
     }
 }

@@ -11,7 +11,7 @@ use crate::replica::member::handlers::FollowHandler;
 impl FollowHandler<'_> {
     /// Drops the proposals after `to` from the tree, the sessions and the journal. Dropped writes of this member's
     /// clients are resubmitted later. A client whose lost answer cannot be reproduced is disconnected.
-    pub fn truncate_after(&mut self, to: Zxid, cx: &mut Context<'_>) {
+    pub(crate) fn truncate_after(&mut self, to: Zxid, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
         tracing::warn!(
             code = "RK3202",
@@ -60,7 +60,7 @@ impl FollowHandler<'_> {
 
     /// Starts to cut the journal back to the truncated tree. `finish_truncation` is called when the disk has done that.
     /// If the journal cannot be cut, the learner continues at once, and writes its state as a snapshot at NEWLEADER.
-    pub fn truncate_journal(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn truncate_journal(&mut self, cx: &mut Context<'_>) {
         let is_rewinding = self.ensemble.settings.writes_journal()
             && cx.core.storage.begin_rewind(cx.core.zxids.proposed, self.following.epoch());
         if !is_rewinding {
@@ -69,7 +69,7 @@ impl FollowHandler<'_> {
     }
 
     /// The learner continues with the packets after TRUNC.
-    pub fn finish_truncation(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn finish_truncation(&mut self, cx: &mut Context<'_>) {
         if !cx.core.storage.failed {
             self.following.continue_from(cx.core.zxids.proposed);
             cx.steps.learner(|out| self.following.learner.on_truncated(cx.now.mono, out));

@@ -43,7 +43,7 @@ const GUEST_WAIT_MS_MAX: u64 = 3_000;
 const INVITATION_TTL_MS: u64 = 60_000;
 
 #[derive(Default)]
-pub struct Membership {
+pub(crate) struct Membership {
     /// The list of the last logged `reconfig`, until it is activated. Its version is always above the active list's.
     /// Always `None` if reconfiguration is disabled.
     logged: Option<Arc<View>>,
@@ -59,7 +59,7 @@ pub struct Membership {
 }
 
 /// A `reconfig` that waits for its guests.
-pub struct ParkedReconfig {
+pub(crate) struct ParkedReconfig {
     pub submit: Submit,
     /// The requested list, which has no quorum yet.
     pub next: View,
@@ -71,7 +71,7 @@ pub struct ParkedReconfig {
 
 // The lists.
 impl Membership {
-    pub fn views(&self, settings: &EnsembleSettings) -> Views {
+    pub(crate) fn views(&self, settings: &EnsembleSettings) -> Views {
         debug_assert!(
             self.logged.as_ref().is_none_or(|logged| logged.version > settings.view.version),
             "a logged list is newer than the active list"
@@ -82,23 +82,23 @@ impl Membership {
     }
 
     /// The newest list that is not active yet, and that a commit of `committed` activates.
-    pub fn newest_through(&self, committed: Zxid, settings: &EnsembleSettings) -> Option<Arc<View>> {
+    pub(crate) fn newest_through(&self, committed: Zxid, settings: &EnsembleSettings) -> Option<Arc<View>> {
         let due = self.logged.iter().chain(offered(settings)).filter(|view| view.version <= committed.0);
         due.max_by_key(|view| view.version).cloned()
     }
 
     /// Call at startup, before the active list overwrites the list in the tree.
-    pub fn detect_foreign_list(&mut self, settings: &EnsembleSettings, core: &Core) {
+    pub(crate) fn detect_foreign_list(&mut self, settings: &EnsembleSettings, core: &Core) {
         let in_tree = newer_view_in_tree(settings, core);
         self.foreign_list_version = in_tree.filter(|view| is_foreign_list(view, settings)).map(|view| view.version);
     }
 
-    pub fn foreign_list_version(&self) -> Option<i64> {
+    pub(crate) fn foreign_list_version(&self) -> Option<i64> {
         self.foreign_list_version
     }
 
     /// Takes the logged list from the tree.
-    pub fn read_logged(&mut self, settings: &EnsembleSettings, core: &Core) {
+    pub(crate) fn read_logged(&mut self, settings: &EnsembleSettings, core: &Core) {
         self.logged = logged_view(settings, core);
         if let Some(next) = &self.logged {
             tracing::info!(
@@ -109,18 +109,24 @@ impl Membership {
     }
 
     /// Removes and returns the logged list, if it is older than `next`.
-    pub fn take_logged_before(&mut self, next: &View) -> Option<Arc<View>> {
+    pub(crate) fn take_logged_before(&mut self, next: &View) -> Option<Arc<View>> {
         self.logged.take_if(|before| before.version < next.version)
     }
 
-    pub fn on_proposed(&mut self, next: Arc<View>) {
+    pub(crate) fn on_proposed(&mut self, next: Arc<View>) {
         tracing::info!(servers = next.to_text(), "a new list of servers is proposed");
         self.logged = Some(next);
     }
 
     /// Takes the newest list of this epoch's leader. It becomes the offered list if it is newer than the active and
     /// the logged one. Otherwise no list is offered any more.
-    pub fn offer(&mut self, view: &View, voting: &mut Voting, settings: &mut EnsembleSettings, cx: &mut Context<'_>) {
+    pub(crate) fn offer(
+        &mut self,
+        view: &View,
+        voting: &mut Voting,
+        settings: &mut EnsembleSettings,
+        cx: &mut Context<'_>,
+    ) {
         let Some(reconfig) = &mut settings.reconfig else { return };
         // A logged list that the leader lacks will never be committed.
         self.logged.take_if(|logged| logged.version > view.version);
@@ -134,7 +140,7 @@ impl Membership {
     }
 
     /// Makes `view` the active list, in the settings and on disk.
-    pub fn activate(&mut self, view: &View, settings: &mut EnsembleSettings, cx: &mut Context<'_>) {
+    pub(crate) fn activate(&mut self, view: &View, settings: &mut EnsembleSettings, cx: &mut Context<'_>) {
         let view = Arc::new(view.with_hosts_of(&settings.view));
         let reconfig = settings.reconfig.as_mut().expect("other lists are accepted only where the list may change");
         tracing::info!(servers = view.to_text(), "a new list of servers is active");
@@ -154,7 +160,7 @@ impl Membership {
     }
 
     /// Tells the election and the driver who the members are.
-    pub fn announce(&self, voting: &mut Voting, settings: &EnsembleSettings, out: &mut Effects) {
+    pub(crate) fn announce(&self, voting: &mut Voting, settings: &EnsembleSettings, out: &mut Effects) {
         if settings.reconfig.is_none() {
             return;
         }
@@ -166,7 +172,7 @@ impl Membership {
     }
 
     /// Updates `/zookeeper/config` on the shards after a list has become active without a transaction.
-    pub fn queue_view_for_shards(&self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+    pub(crate) fn queue_view_for_shards(&self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         if settings.reconfig.is_some() {
             let changes = self.write_view_to_tree(settings, cx.core, cx.now);
             let zxid = cx.core.zxids.proposed.max(cx.core.zxids.committed);
@@ -176,7 +182,7 @@ impl Membership {
 
     /// Writes the active list into `/zookeeper/config`, unless that znode has the active or the next list. This needs
     /// no transaction, because the digest excludes everything below `/zookeeper/`.
-    pub fn write_view_to_tree(&self, settings: &EnsembleSettings, core: &mut Core, now: Now) -> Changes {
+    pub(crate) fn write_view_to_tree(&self, settings: &EnsembleSettings, core: &mut Core, now: Now) -> Changes {
         let active = &settings.view;
         let mut changes = Changes::new();
         let text = active.to_text();
@@ -198,7 +204,7 @@ impl Membership {
     }
 
     /// The list that a client's `reconfig` asks for.
-    pub fn requested_view(
+    pub(crate) fn requested_view(
         &self,
         submit: &Submit,
         request: &ReconfigRequest<'_>,
@@ -245,13 +251,13 @@ impl Membership {
 
 // Guests and absent members.
 impl Membership {
-    pub fn set_guests(&mut self, guests: Vec<ringkeeper_zab::Member>, now: Instant) {
+    pub(crate) fn set_guests(&mut self, guests: Vec<ringkeeper_zab::Member>, now: Instant) {
         self.guests = guests;
         self.invited_at = now;
     }
 
     /// Returns whether an invitation has ended just now.
-    pub fn expire_guests(&mut self, now: Instant) -> bool {
+    pub(crate) fn expire_guests(&mut self, now: Instant) -> bool {
         let is_over = !self.guests.is_empty() && now.millis_since(self.invited_at) > INVITATION_TTL_MS;
         if is_over {
             self.guests.clear();
@@ -260,7 +266,7 @@ impl Membership {
     }
 
     /// Lets a `reconfig` wait until `next` has a quorum. Returns false if it cannot wait.
-    pub fn park(&mut self, submit: &Submit, next: View, epoch: Epoch, cx: &Context<'_>) -> bool {
+    pub(crate) fn park(&mut self, submit: &Submit, next: View, epoch: Epoch, cx: &Context<'_>) -> bool {
         // A local session cannot wait, because the leader would not notice if it reconnected.
         let Some(timeout_ms) = cx.core.sessions.table.live_timeout_ms(submit.session) else { return false };
         if self.parked.is_some() {
@@ -271,11 +277,11 @@ impl Membership {
         true
     }
 
-    pub fn parked(&self) -> Option<&ParkedReconfig> {
+    pub(crate) fn parked(&self) -> Option<&ParkedReconfig> {
         self.parked.as_deref()
     }
 
-    pub fn take_parked(&mut self) -> Option<ParkedReconfig> {
+    pub(crate) fn take_parked(&mut self) -> Option<ParkedReconfig> {
         self.parked.take().map(|parked| *parked)
     }
 
@@ -285,7 +291,7 @@ impl Membership {
     /// - A leader notifies the absent members. Their own lists may be too old to name any running server.
     /// - A follower that is not in the list notifies all voters, so that they know about it. Any of them may become its
     ///   leader without an election.
-    pub fn take_servers_to_notify(
+    pub(crate) fn take_servers_to_notify(
         &mut self,
         role: &Role,
         mesh: &Mesh,
@@ -318,7 +324,7 @@ impl Membership {
 }
 
 /// The voters of `next` that have a host which is not in the `active` list.
-pub fn guests_of(next: &View, active: &View) -> Vec<ringkeeper_zab::Member> {
+pub(crate) fn guests_of(next: &View, active: &View) -> Vec<ringkeeper_zab::Member> {
     let is_listed = |host: &str| active.members.values().flat_map(ringkeeper_zab::Member::hosts).any(|it| it == host);
     next.members.values().filter(|member| !member.observer && !member.hosts().all(is_listed)).cloned().collect()
 }
@@ -335,7 +341,7 @@ fn write_lists(settings: &EnsembleSettings, cx: &mut Context<'_>) {
 }
 
 /// The next list, if the tree has one.
-pub fn logged_view(settings: &EnsembleSettings, core: &Core) -> Option<Arc<View>> {
+pub(crate) fn logged_view(settings: &EnsembleSettings, core: &Core) -> Option<Arc<View>> {
     let view = newer_view_in_tree(settings, core).filter(|view| !is_foreign_list(view, settings))?;
     Some(Arc::new(view.with_hosts_of(&settings.view)))
 }

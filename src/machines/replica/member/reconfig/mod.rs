@@ -18,7 +18,7 @@
 //!
 //! Source: ZK: QuorumPeer.processReconfig, ZKDatabase.initConfigInZKDatabase (quorum 14; parity ZN-33).
 
-pub mod membership;
+pub(super) mod membership;
 mod request;
 
 use std::sync::Arc;
@@ -38,7 +38,7 @@ use crate::replica::core::Core;
 impl Ensemble {
     /// Records a `reconfig` that was applied to the tree. Only one can be pending, so any earlier `reconfig` is
     /// committed.
-    pub fn on_view_logged(&mut self, following: Option<&mut Following>, cx: &mut Context<'_>) {
+    pub(crate) fn on_view_logged(&mut self, following: Option<&mut Following>, cx: &mut Context<'_>) {
         let Some(next) = logged_view(&self.settings, cx.core) else { return };
         if let Some(before) = self.membership.take_logged_before(&next) {
             self.activate(&before, following, cx);
@@ -48,7 +48,7 @@ impl Ensemble {
     }
 
     /// Reads the pending list from a tree that was just loaded or received. Call before the shards copy the tree.
-    pub fn load_pending_view(&mut self, core: &mut Core, now: Now, out: &mut Effects) {
+    pub(crate) fn load_pending_view(&mut self, core: &mut Core, now: Now, out: &mut Effects) {
         self.membership.read_logged(&self.settings, core);
         self.announce_members(out);
         self.membership.write_view_to_tree(&self.settings, core, now);
@@ -56,7 +56,12 @@ impl Ensemble {
 
     /// Gives an unversioned list its first version when this server is about to lead `epoch`. Servers that join later
     /// then adopt this list instead of their own (ZOOKEEPER-1783). Returns whether a version was assigned.
-    pub fn assign_first_view_version(&mut self, leader: &mut Leader, epoch: Epoch, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn assign_first_view_version(
+        &mut self,
+        leader: &mut Leader,
+        epoch: Epoch,
+        cx: &mut Context<'_>,
+    ) -> bool {
         // Others will use this list, so it must locate every server. `named_view` puts known hosts in place of 0.0.0.0.
         let named = self.voting.election().named_view();
         let is_due = self.settings.reconfig.is_some()
@@ -71,7 +76,7 @@ impl Ensemble {
     }
 
     /// Handles the list of servers in NEWLEADER.
-    pub fn on_leaders_server_list(&mut self, text: &str, cx: &mut Context<'_>) {
+    pub(crate) fn on_leaders_server_list(&mut self, text: &str, cx: &mut Context<'_>) {
         if self.settings.reconfig.is_some() {
             // The text also carries the membership key.
             self.voting.credentials.take_key_from(text);
@@ -83,7 +88,7 @@ impl Ensemble {
 
     /// Activates the newest list whose version is at most `committed`. `designated` is the leader under that list, if
     /// one was named.
-    pub fn activate_through(
+    pub(crate) fn activate_through(
         &mut self,
         committed: Zxid,
         designated: Option<ServerId>,
@@ -99,7 +104,7 @@ impl Ensemble {
     }
 
     /// Makes a committed list the active list.
-    pub fn activate(&mut self, view: &View, following: Option<&mut Following>, cx: &mut Context<'_>) {
+    pub(crate) fn activate(&mut self, view: &View, following: Option<&mut Following>, cx: &mut Context<'_>) {
         let was_observer = self.settings.observer;
         self.membership.activate(view, &mut self.settings, cx);
         if let Some(following) = following {
@@ -113,7 +118,7 @@ impl Ensemble {
     }
 
     /// Admits the guests, and tells them who leads, because they may have stopped asking for the leader.
-    pub fn admit_guests(&mut self, guests: Vec<ringkeeper_zab::Member>, cx: &mut Context<'_>) {
+    pub(crate) fn admit_guests(&mut self, guests: Vec<ringkeeper_zab::Member>, cx: &mut Context<'_>) {
         if guests.is_empty() {
             return;
         }
@@ -123,7 +128,7 @@ impl Ensemble {
         self.voting.announce_leader(ids, &self.settings, cx);
     }
 
-    pub fn tick_membership(&mut self, role: &Role, cx: &mut Context<'_>) {
+    pub(crate) fn tick_membership(&mut self, role: &Role, cx: &mut Context<'_>) {
         if self.membership.expire_guests(cx.now.mono) {
             self.announce_members(cx.out);
         }
@@ -132,7 +137,7 @@ impl Ensemble {
     }
 
     /// Tells the election and the driver who the members are.
-    pub fn announce_members(&mut self, out: &mut Effects) {
+    pub(crate) fn announce_members(&mut self, out: &mut Effects) {
         self.membership.announce(&mut self.voting, &self.settings, out);
     }
 }

@@ -23,7 +23,7 @@ enum Outcome {
 }
 
 impl LeadHandler<'_> {
-    pub fn reconfigure(&mut self, submit: &Submit, request: &ReconfigRequest<'_>, cx: &mut Context<'_>) {
+    pub(crate) fn reconfigure(&mut self, submit: &Submit, request: &ReconfigRequest<'_>, cx: &mut Context<'_>) {
         let Outcome::LacksQuorum(next) = self.propose_reconfig(submit, request, cx) else { return };
         let is_parked = self.invite(submit, next, cx);
         if !is_parked {

@@ -12,7 +12,7 @@ use super::{Stretch, StretchNews, StretchOrder};
 use crate::replica::{BootMedia, NoMedia};
 
 /// A disk with nothing but a journal on it, written by the real writer.
-pub struct Disk(pub Written);
+pub(crate) struct Disk(pub Written);
 
 impl BootMedia for Disk {
     fn snapshots(&self) -> io::Result<Vec<Zxid>> {
@@ -35,7 +35,7 @@ const RECORD_BYTES: usize = 700;
 
 impl Disk {
     /// A journal that starts after `start`, with the records `zxids`, four per batch.
-    pub fn with(start: Zxid, zxids: impl IntoIterator<Item = i64>) -> Disk {
+    pub(crate) fn with(start: Zxid, zxids: impl IntoIterator<Item = i64>) -> Disk {
         let mut written = Written::behind(start, 16 << 10);
         written.flush();
         for (count, zxid) in zxids.into_iter().enumerate() {
