@@ -15,7 +15,7 @@ use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, NoticeLevel, Place};
 use super::gather::{Gathered, effective, gather};
 use super::keys::KEYS;
-use super::{Config, access, http, login, membership, parsers, ports, secure};
+use super::{Config, access, http, login, membership, parsers, ports, remarks, secure};
 
 /// The files, host names and environment variables that a configuration may read.
 pub trait Outside {
@@ -78,6 +78,7 @@ pub fn assemble_all(request: &Request, outside: &dyn Outside) -> (Config, Vec<Co
             let mut errors = parse_settings(&mut draft, &gathered);
             draft.config.effective = effective(&gathered);
             errors.extend(resolve_dependent_settings(&mut draft, outside));
+            remarks::report(&mut draft, &gathered, &mut errors);
             errors.sort_by_key(|error| Place::order(error.place.as_ref()));
             (draft.config, errors)
         }

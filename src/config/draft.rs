@@ -86,18 +86,22 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Warns of a value that does the opposite of what it says. For example, only the exact `word` "no" turns
-    /// `forceSync` off, so `forceSync=false` leaves it on.
-    fn warn_of_synonym(&mut self, setting: &Setting, word: &str) {
+    /// Warns of a value that may do the opposite of what it means. For example, only the exact `word` "no" turns
+    /// `forceSync` off, so `forceSync=false` and `forceSync="no"` leave it on.
+    fn warn_of_near_miss(&mut self, setting: &Setting, word: &str) {
         let given = setting.value.to_ascii_lowercase();
-        let are_synonyms = |words: &[&str; 4]| words.contains(&word) && words.contains(&&*given);
-        if setting.value != word && [["yes", "true", "on", "1"], ["no", "false", "off", "0"]].iter().any(are_synonyms) {
-            let text = format!(
-                "{}={} means the opposite, because Apache and ringkeeper recognize only {word}; write {word}",
-                setting.key, setting.value
-            );
-            self.warn(&setting.place, text);
-        }
+        let synonyms = [["yes", "true", "on", "1"], ["no", "false", "off", "0"]];
+        let problem = match synonyms.iter().find(|words| words.contains(&&*given)) {
+            _ if setting.value == word || given.is_empty() => return,
+            Some(words) if !words.contains(&word) => return,
+            Some(_) => "means the opposite".to_owned(),
+            None => format!("means the opposite of {word}"),
+        };
+        let Setting { key, value, place } = setting;
+        self.warn(
+            place,
+            format!("{key}={value} {problem}, because Apache and ringkeeper recognize only {word}; write {word}"),
+        );
     }
 
     pub fn new(config: Config) -> Self {
@@ -210,11 +214,11 @@ impl Draft {
                 set(self, boolean.unwrap_or(false));
             }
             Reading::Unless(word, set) => {
-                self.warn_of_synonym(setting, word);
+                self.warn_of_near_miss(setting, word);
                 set(self, text != *word);
             }
             Reading::Exactly(word, set) => {
-                self.warn_of_synonym(setting, word);
+                self.warn_of_near_miss(setting, word);
                 set(self, text == *word);
             }
             Reading::Text(set) => set(self, text),

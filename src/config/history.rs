@@ -4,6 +4,7 @@
 use crate::history_files::HistoryFiles;
 use ringkeeper_wire::base::path;
 
+use super::access::advice::path_warning;
 use super::draft::{Draft, Setting};
 use super::error::ConfigResult;
 use super::{Config, value};
@@ -25,6 +26,9 @@ pub(super) fn forget(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     if !paths.clone().all(path::is_valid) {
         let remedy = "write paths like /secrets,/app/keys, without a slash at the end";
         return Err(setting.wrong("is not a list of paths", remedy));
+    }
+    for (path, why) in paths.clone().filter_map(|path| Some((path, path_warning(path)?))) {
+        draft.warn(&setting.place, format!("{} has {path:?}: {why}", setting.key));
     }
     draft.config.server.history.forgotten = paths.map(str::to_owned).collect();
     Ok(())

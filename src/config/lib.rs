@@ -9,6 +9,7 @@
 //! environment/         generates a zoo.cfg from a container's variables
 //! gather.rs            picks the value with the highest precedence
 //! draft.rs, value.rs   parse a single value
+//! remarks.rs           warns of a comment behind a value
 //! parsers.rs, secure.rs, login.rs            parse special values, TLS and SASL settings
 //! http.rs, console.rs, history.rs            parse the settings of those features
 //! cpuset.rs            parses lists of CPUs
@@ -56,6 +57,7 @@ pub mod placement;
 mod ports;
 pub mod properties;
 pub mod quorum;
+mod remarks;
 pub mod rewrite;
 mod script;
 mod secure;
@@ -64,6 +66,7 @@ pub mod thread_plan;
 pub mod topology;
 mod value;
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 
 pub use assemble::{Nowhere, Outside, Request, assemble};
@@ -131,6 +134,13 @@ pub struct EffectiveSetting {
     pub doc: &'static str,
 }
 
+impl EffectiveSetting {
+    /// The value for a caller who may not read zoo.cfg: a comment behind it is hidden.
+    pub fn served_value(&self) -> Cow<'_, str> {
+        remarks::hidden(&self.value)
+    }
+}
+
 impl Config {
     /// The configuration without a zoo.cfg: standalone on 127.0.0.1:2181, with data in `./ringkeeper-data`.
     /// Reads no file or variable. To include those, load [`Request::without_file`].
@@ -143,29 +153,26 @@ impl Config {
         self.refusals.first().cloned().map_or(Ok(()), Err)
     }
 
-    /// The text of zoo.cfg with all secrets hidden, including those in comments.
+    /// The settings of zoo.cfg as they are written, without secrets and comments.
     pub fn text_without_secrets(&self) -> String {
         let text = self.config_text.replace("\r\n", "\n").replace('\r', "\n");
         let entries = properties::parse(text.as_bytes()).unwrap_or_default();
-        let (mut redacted, mut is_continued, mut was_secret) = (String::new(), false, false);
+        let mut served = String::new();
         for (at, line) in text.split_inclusive('\n').enumerate() {
-            let setting = match entries.iter().find(|entry| entry.line == at + 1) {
-                Some(entry) => Some((&*entry.key, &*entry.value)),
-                None => line.split_once(['=', ':']),
+            let Some(properties::Entry { key, value, .. }) = entries.iter().find(|entry| entry.line == at + 1) else {
+                // A comment, an empty line, or the continuation of a setting.
+                served.extend((line == "\n").then_some(line));
+                continue;
             };
-            let secret = setting.filter(|(key, value)| keys::Key::hides(key, value)).map(|(key, _)| key);
-            let has_unknown_key = entries.iter().any(|it| it.line == at + 1 && keys::in_file(&it.key).is_none());
-            match secret {
-                _ if is_continued => {}
-                // A line with an unknown key may be the rest of a password that was broken across lines.
-                _ if has_unknown_key && (was_secret || !line.contains('=')) => redacted.push_str("(hidden)\n"),
-                Some(key) => redacted.extend([key, "=(hidden)\n"]),
-                None => redacted.push_str(line),
-            }
-            was_secret = secret.is_some();
-            is_continued = (is_continued || secret.is_some()) && line.ends_with("\\\n");
+            served += &match remarks::hidden(value) {
+                // An unknown key may be a misspelt secret, the rest of a password, or a comment in another syntax.
+                _ if keys::in_file(key).is_none() => "(hidden)\n".to_owned(),
+                _ if keys::Key::hides(key, value) => format!("{key}=(hidden)\n"),
+                Cow::Borrowed(_) if !line.ends_with("\\\n") => line.to_owned(),
+                value => properties::line(key, &value),
+            };
         }
-        redacted
+        served
     }
 
     /// The settings for TLS between members; `None` where no member speaks TLS.

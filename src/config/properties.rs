@@ -55,7 +55,7 @@ pub fn replace_settings(bytes: &[u8], is_replaced: impl Fn(&str) -> bool, settin
 }
 
 /// A line that [`parse`] reads as this entry.
-fn line(key: &str, value: &str) -> String {
+pub(super) fn line(key: &str, value: &str) -> String {
     format!("{key}={}\n", escaped(value))
 }
 

@@ -485,7 +485,7 @@ pub(super) async fn show_findings(user: User) -> Answer {
 
 pub(super) async fn show(user: User) -> Answer {
     let findings = all_findings(&user).await?;
-    let setting = |it: &EffectiveSetting| json!({ "key": it.key, "value": it.value, "origin": it.place.as_ref().map(ToString::to_string), "doc": it.doc });
+    let setting = |it: &EffectiveSetting| json!({ "key": it.key, "value": it.served_value(), "origin": it.place.as_ref().map(ToString::to_string), "doc": it.doc });
     let survey = async { Ok(user.console.control.machines.survey(SurveyKind::Metrics).await?) };
     let report = user.console.state.report.get((), survey).await?;
     let round_trips = report.replica.member.iter().flat_map(|member| &member.round_trips_us);

@@ -142,6 +142,14 @@ def test_secrets_are_not_shown():
         assert b"hush" not in shown and b"InIHSb7" not in shown and b"maxClientCnxns=77" in shown, shown
 
 
+def test_comments_are_not_shown():
+    comments = "# until March: hush1\n  ! hush2\n// a.password=hush3\nsuperUser=admin # hush4\nmaxCnxns=5 # hush5\n4lw.commands.whitelist=*, # a, hush6\n"
+    with Server(comments) as server:
+        commands = [server.command(name).body for name in ("icfg", "sysp", "conf", "envi")]
+        shown = b"".join([*commands, server.ask("/api/health").body])
+        assert b"hush" not in shown and b"superUser=admin # (hidden)" in shown and b"a line of its own" in shown, shown
+
+
 def test_connections_are_shed_and_sessions_stay():
     with Server("ringkeeper.shards=2\n") as server, contextlib.ExitStack() as stack:
         clients = [stack.enter_context(server.client()) for _ in range(24)]

@@ -744,6 +744,53 @@ fn members_may_have_to_prove_who_they_are() {
 }
 
 #[test]
+fn a_path_that_would_protect_nothing_gets_a_warning() {
+    for paths in ["/keys/*", "/keys # leaked", "/a /b", "/a;/b", "/a:/b", "/a,/b*", "/keys;", "/keys\\u200b"] {
+        let config = good(&format!("ringkeeper.historyForget={paths}"));
+        let found = warnings(&config);
+        assert!(found.len() == 1 && found[0].starts_with("/c/zoo.cfg:3: ringkeeper.historyForget"), "{found:?}");
+        assert!(good("").reloaded(&config).is_err_and(|why| why == found[0]), "{paths}");
+    }
+    assert_eq!(warnings(&good("ringkeeper.historyForget=/keys, /my keys/a#1,/host:80")), [""; 0]);
+}
+
+#[test]
+fn a_comment_behind_a_value_is_reported_and_never_repeated() {
+    for setting in ["dataLogDir=/disk2", "superUser=admin", "superUser=", "forceSync=no", "skipACL=yes", "maxCnxns=5"] {
+        for remark in [" # hush", "\t#hush", " \\\n# hush"] {
+            let config = good(&format!("{setting}{remark}"));
+            let found = warnings(&config);
+            assert!(found.len() == 1 && found[0].contains("a line of its own"), "{setting}: {found:?}");
+            let served = Vec::from_iter(config.effective.iter().map(|it| it.served_value())).concat();
+            assert!(![&found[0], &served, &config.text_without_secrets()].iter().any(|it| it.contains("hush")));
+        }
+    }
+    for setting in ["tickTime=2000", "server.1=a:1:2", "ringkeeper.historyForget=/keys/"] {
+        let why = error(&format!("{setting} # hush, hush"));
+        assert!(why.contains("a line of its own") && !why.contains("hush"), "{why}");
+    }
+    let flag = World::default().with("/c/zoo.cfg", BASE).variable_is("JVMFLAGS", "-Dzookeeper.superUser=#ops");
+    assert!(warnings(&flag.load().unwrap())[0].contains("a line of its own"));
+    let values = "ringkeeper.consoleColour=#d9480f\nssl.keyStore.password=a #b\ndataLogDir=/a#b";
+    assert!(warnings(&good(values)).iter().all(|it| !it.contains('#')));
+}
+
+#[test]
+fn the_served_text_has_only_settings() {
+    let config =
+        good("# hush\\\n\n ! hush\n; a=hush\nmaxCnxns : 5\nssl.keyStore.pasword=hush\nsuperUser=a\\\n  b\n#hush");
+    assert_eq!(config.text_without_secrets(), format!("{BASE}\n(hidden)\nmaxCnxns : 5\n(hidden)\nsuperUser=ab\n"));
+}
+
+#[test]
+fn a_misspelt_switch_gets_a_warning() {
+    for setting in ["admin.enableServer=flase", "admin.enableServer=\"false\"", "admin.enableServer=off"] {
+        assert!(warnings(&good(setting))[0].contains("means the opposite"), "{setting}");
+    }
+    assert_eq!(warnings(&good("admin.enableServer=false\nforceSync=true\nskipACL=")), [""; 0]);
+}
+
+#[test]
 fn secrets_stay_out_of_the_report() {
     let config = good("ringkeeper.sessionSecret=hunter2hunter2hunter2");
     assert_ne!(config.auth.passwords, Default::default());

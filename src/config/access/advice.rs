@@ -48,13 +48,18 @@ pub fn rule_hiding_config(rules: &AccessRules) -> Option<&str> {
     (!all_clients_may_read && !readers.contains(&Id::new("world", "anyone"))).then_some(path)
 }
 
-fn path_warning(path: &str) -> Option<&'static str> {
-    if path.contains('*') {
-        return Some("* is not a wildcard in a path; name the top znode, and the rule covers all znodes below it");
-    }
-    (!is_all_visible(path) || path.split('/').any(|name| name.trim() != name)).then_some(
-        "the path has a stray space or an invisible character; the rule covers only a znode with exactly that name",
-    )
+/// Why a path that is to protect a subtree probably names no znode. Every setting with such a path uses this check.
+pub(crate) fn path_warning(path: &str) -> Option<&'static str> {
+    let names = || path.split('/');
+    Some(if path.contains('*') {
+        "* is not a wildcard in a path; name the top znode, which covers all znodes below it"
+    } else if !is_all_visible(path) || names().any(|name| name.trim() != name) {
+        "the path has a stray space or an invisible character; it covers only a znode with exactly that name"
+    } else if names().any(|name| name.ends_with([',', ';', ':', '|', '"', '\''])) {
+        "a name in the path ends with a separator or a quote; it covers only a znode with exactly that name"
+    } else {
+        return None;
+    })
 }
 
 fn entry_warning(id: &Id, source: &EntrySource, rules: &AccessRules, config: &Config) -> Option<&'static str> {

@@ -9,7 +9,7 @@
 //!
 //! No message repeats a value of the file, because any value may be a hash or a misplaced password.
 
-mod advice;
+pub(crate) mod advice;
 mod document;
 mod edit;
 mod entry;

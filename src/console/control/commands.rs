@@ -76,7 +76,7 @@ pub static COMMANDS: &[Command] = &[
     get_even_if_not_serving(&["environment", "env", "envi"], Show(Host, fields::environment), "version, host, user and memory"),
     get_even_if_not_serving(&["get_trace_mask", "gtmk"], Show(Host, fields::trace_mask), "the trace mask"),
     get(&["hash"], Show(Host, fields::hash), "recent digests of the tree, one per 128 zxids"),
-    get(&["initial_configuration", "icfg"], Handler::InitialConfiguration, "zoo.cfg as read at startup, without secrets"),
+    get(&["initial_configuration", "icfg"], Handler::InitialConfiguration, "zoo.cfg as read at startup, without secrets and comments"),
     get(&["is_read_only", "isro"], Show(Host, fields::is_read_only), "whether the server is in read-only mode"),
     get(&["last_snapshot", "lsnp"], Handler::LastSnapshot, "zxid and time of the newest snapshot on disk"),
     get(&["leader", "lead"], Show(Host, fields::leader), "id and host of the leader"),
@@ -311,7 +311,7 @@ async fn system_properties(control: &Control) -> Result<Value, Failure> {
             _ if setting.key.starts_with("server.") => "zookeeper.",
             _ => continue,
         };
-        properties.insert(format!("{prefix}{}", setting.key), setting.value.clone());
+        properties.insert(format!("{prefix}{}", setting.key), setting.served_value().into());
     }
     Ok(json!(properties))
 }

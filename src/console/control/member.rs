@@ -81,6 +81,6 @@ pub(super) async fn show(
         "login": mechanism.map(|it| if it.keytab().is_some() { "kerberos" } else { "sasl" }),
         "principal": mechanism.and_then(|it| it.keytab()?.principal.as_ref()),
         "has_session": has_session,
-        "tuning": Map::from_iter(tuning.map(|it| (it.key.clone(), it.value.clone().into()))),
+        "tuning": Map::from_iter(tuning.map(|it| (it.key.clone(), it.served_value().into()))),
     })))
 }
