@@ -10,7 +10,7 @@ from stage import SUPER, api, button, client, ensemble, expect, go, servers, sta
 
 # isort: split
 from changing import saved
-from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE
+from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE, make_acl
 from looking import HOSTILE, judge_access, strip
 from member import wait_for
 from shop import queue_up
@@ -200,6 +200,8 @@ def a_subtree_is_outlined_reversed_and_exported(_, browser):
         values = {"/log": None, "/log/deep": b"\xff\0", "/log/deep/er": "é\r\n".encode()} | {f"/log/e-{at:03}": b"x" for at in range(205)}
         for path, value in values.items():
             zk.create(path, value)
+        acl = [make_acl("ip", "127.0.0.1", read=True, delete=True), make_acl("ip", "::1", write=True, admin=True)]
+        zk.set_acls("/log/deep/er", acl)
         page = browser.open(server, "tree/log")
         expect(page).to_have_title(re.compile("^/log · Tree"))
         button(page, "Last first").click()
@@ -210,6 +212,7 @@ def a_subtree_is_outlined_reversed_and_exported(_, browser):
         copy = [servers.ringkeeper_binary(), "shell", "--server", server.where, "cp", "-r", f"json:{download.value.path()}", "/copy"]
         subprocess.run(copy, check=True, capture_output=True)
         assert {path: zk.get(path.replace("log", "copy"))[0] for path in values} == values
+        assert zk.get_acls("/copy/deep/er")[0] == acl
         button(go(page, "tree/log/deep/er"), "Outline").click()
         expect(page.locator(".outline [aria-current]")).to_have_text(re.compile("^er"))
         button(page, "Children of zookeeper").click()

@@ -5,10 +5,11 @@ import re
 from base64 import b64decode
 from pathlib import Path
 
-from kazoo.security import make_acl, make_digest_acl
-from rig import has, same, servers
+from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_acl, make_digest_acl
+from rig import Line, has, same, servers
 
 BYTES = bytes(range(256))
+OWNER, OWNED = {"RINGKEEPER_USER": "owner", "RINGKEEPER_PASSWORD": "word"}, [make_digest_acl("owner", "word", all=True)]
 
 
 def exit_codes(rig):
@@ -61,8 +62,10 @@ def copies(rig):
     rig.zk.set_acls("/c/a/x", [make_acl("ip", "127.0.0.1", all=True)])
     original = rig.dump("/c")
     rig.zk.create("/c/mine", ephemeral=True)
-    for source, target in ("/c", "json:c.jsonl"), ("json:c.jsonl", "/c1"), ("/c", "dir:c"), ("dir:c", "/c2"):
+    for source, target in ("/c", "json:c.jsonl"), ("json:c.jsonl", "/c1"):
         rig.shell("cp", "-r", source, target)
+    rig.shell("cp", "-r", "--no-acl", "/c", "dir:c")
+    rig.shell("cp", "-r", "dir:c", "/c2")
     same(rig.dump("/c1"), original)
     same({path: it[0] for path, it in rig.dump("/c2").items()}, {path: it[0] or b"" for path, it in original.items()})
     rig.shell("diff", "/c", "/c1")
@@ -81,7 +84,7 @@ def copies(rig):
     rig.shell("mv", "/c2", "/c1/")
     same((rig.dump("/c1/c2"), rig.zk.exists("/c2")), (original, None))
     (rig.folder / "c/.git").mkdir()
-    rig.shell("sync", "-y", "/c/a", "dir:c")
+    rig.shell("sync", "-y", "--no-acl", "/c/a", "dir:c")
     same(sorted(file.name for file in (rig.folder / "c").iterdir()), [".git", ".znode", "x"])
     rig.zk.create("/c/hidden", acl=[make_digest_acl("a", "b", all=True), make_acl("world", "anyone", read=True)])
     rig.shell("cp", "/c/hidden", "/c3", code=6)
@@ -115,6 +118,57 @@ def copies_that_would_do_harm(rig):
     same(sorted(file.name for file in (rig.folder / "harm").rglob("*")), [".git", ".znode", "sub"])
 
 
+def files_keep_values_protected(rig):
+    rig.put({"/saved": b"", "/saved/public": b"1"})
+    rig.zk.set_acls("/saved/public", [*OWNED, *READ_ACL_UNSAFE])
+    rig.shell("cp", "-r", "/saved", "dir:readable")
+    rig.zk.create("/saved/key", b"secret", OWNED)
+    (rig.folder / "shared").touch()
+    (rig.folder / "shared").chmod(0o644)
+    (rig.folder / "link").symlink_to("shared")
+    rig.shell("cp", "-ry", "/saved", "json:link", **OWNER)
+    same((rig.folder / "shared").stat().st_mode & 0o777, 0o600)
+    for line in "cp -r /saved dir:saved", "cp /saved/key dir:saved", "sync /saved dir:saved", "cp -r json:shared dir:saved":
+        has(rig.shell("-y", *line.split(), code=2, **OWNER).err, "keeps no ACLs")
+    same((rig.folder / "saved").exists(), False)
+    rig.shell("cp", "-r", "--no-acl", "/saved", "dir:saved", **OWNER)
+    rig.shell("diff", "/saved", "dir:saved", **OWNER)
+    mixed = b'{"path":"/","acl":["auth::cdrwa"]}\n{"path":"/new","value":"secret"}\n'
+    for line in "cp -r json:- /mixed", "sync json:- /saved":
+        has(rig.shell("-y", *line.split(), input=mixed, code=2, **OWNER).err, "open to all")
+
+
+def sync_protects_a_value_before_it_writes_it(rig):
+    """The sync is cut off right after the write of the value. The second source's ACL does not even let its owner write."""
+    for root, acl in ("/early", OWNED), ("/frozen", [make_digest_acl("owner", "word", read=True, admin=True)]):
+        rig.put({f"{root}/to": b"old"})
+        rig.zk.create(f"{root}/from", b"planted", acl)
+        line = Line(rig, loses=b"planted")
+        has(rig.shell("sync", "-y", f"{root}/from", f"zk://{line.address}{root}/to", code=7, **OWNER).err, "temporary ACL")
+        same(rig.zk.get(f"{root}/to")[0], b"planted")
+        rig.shell("cat", f"{root}/to", code=6)
+        rig.shell("sync", "-y", f"{root}/from", f"{root}/to", **OWNER)
+        same(rig.dump(f"{root}/to"), rig.dump(f"{root}/from"))
+        rig.put({f"{root}/whole": b"old"})
+        rig.shell("sync", "-y", f"{root}/from", f"{root}/whole", **OWNER)
+        same(rig.dump(f"{root}/whole"), rig.dump(f"{root}/from"))
+
+
+def nothing_open_is_made_below_a_protected_znode(rig):
+    rig.zk.create("/safe", acl=OWNED)
+    rig.zk.create("/dropbox", acl=[make_acl("world", "anyone", create=True)])
+    rig.zk.create("/notices", acl=[*OWNED, *READ_ACL_UNSAFE])
+    for line in ("create -p /safe/a/key 1", "create -p /safe/key 1", "create -p --if-absent /safe/key 1", "create -pS /safe/ 1", "touch -p /safe/a/key",
+                 "create -p /dropbox/a/key 1"):
+        has(rig.shell(*line.split(), code=2, **OWNER).err, "open to all")
+    same(rig.zk.get_children("/safe") + rig.zk.get_children("/dropbox"), [])
+    for line in ("create -p /safe/a/key 1 --acl auth::r", "create -p --if-absent /safe/a/key 2", "create -p --no-acl /safe/b/key 1",
+                 "touch -p --no-acl /safe/c/key", "create -p /notices/a/key 1"):
+        rig.shell(*line.split(), **OWNER)
+    same([rig.zk.get_acls(path)[0] for path in ("/safe/a", "/safe/a/key", "/safe/b", "/safe/b/key", "/notices/a")],
+         [OWNED, [make_digest_acl("owner", "word", read=True)], OPEN_ACL_UNSAFE, OPEN_ACL_UNSAFE, OPEN_ACL_UNSAFE])
+
+
 def many_znodes(rig):
     names = [f"n{number:04}" for number in range(1200)]
     rig.shell("txn", input="\n".join(["create /m", *(f"create /m/{name} 123" for name in names)]).encode())
@@ -132,4 +186,5 @@ def an_edit_meets_another(rig):
     same((rig.zk.get("/edited")[0], Path(re.search(r"kept in (\S+)", done.err)[1]).read_text()), (b"theirs", "mine\n"))
 
 
-CHECKS = [exit_codes, values, copies, copies_that_would_do_harm, many_znodes, an_edit_meets_another]
+CHECKS = [exit_codes, values, copies, copies_that_would_do_harm, files_keep_values_protected, sync_protects_a_value_before_it_writes_it,
+          nothing_open_is_made_below_a_protected_znode, many_znodes, an_edit_meets_another]

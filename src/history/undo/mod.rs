@@ -19,7 +19,7 @@ pub use compare::{Comparison, Edit, Node, compare};
 pub use reversal::{Fate, Force, Reversal, Versions, reverse};
 use ringkeeper_state::tree::{TreeRules, ZnodeKind, acl, looks_like_ttl};
 use ringkeeper_wire::base::{Acl, OPEN_ACL, Zxid, path};
-pub use steps::{Rights, Step, progress, requests};
+pub use steps::{Rights, Step, has_other_readers, progress, requests};
 pub use wording::{quoted, reset_command};
 
 use crate::answers::{Past, Znode};

@@ -166,7 +166,13 @@ impl<'a> Planner<'a> {
         let (restores_value, restores_acl) = match self.force {
             // Only remove a temporary ACL entry that an interrupted undo has left.
             Force::OnlyMissing => (false, super::steps::has_temporary_grant(now, &reversal.znode)),
-            _ if self.overwrites(reversal) => (reversal.has_lost_value, reversal.has_lost_acl),
+            // The old value must not come back under an ACL that somebody has opened since.
+            _ if self.overwrites(reversal) => {
+                let would_expose = reversal.has_lost_value
+                    && now.value != reversal.znode.value
+                    && has_other_readers(&acl_of(now), &acl_of(&reversal.znode));
+                (reversal.has_lost_value, reversal.has_lost_acl || would_expose)
+            }
             _ => reversal.restores_value_and_acl(now),
         };
         let has_other_acl = !is_same_acl(&reversal.znode, now);

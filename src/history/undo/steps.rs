@@ -90,15 +90,25 @@ pub struct Rights<'a> {
 
 impl Rights<'_> {
     /// Returns `acl` plus a loan of the permissions `needed`, or `None` if the user already has them. The loan
-    /// includes ADMIN, so that the user can remove it again.
-    fn with_temporary_grant(&self, acl: &[Acl], needed: i32) -> Option<Vec<Acl>> {
+    /// includes ADMIN, so that the user can remove it again. `wanted` is the ACL that the znode has in the end.
+    fn with_temporary_grant(&self, acl: &[Acl], needed: i32, wanted: &[Acl]) -> Option<Vec<Acl>> {
         let each = [Perms::CREATE, Perms::WRITE, Perms::DELETE, Perms::READ, Perms::ADMIN];
         each.into_iter().find(|it| needed & it != 0 && !(self.may)(acl, *it))?;
         // The scheme `auth` stands for all of the session's logins. Without a login, use the IP address.
         let has_login = self.ids.iter().any(|it| it.scheme != "ip");
         let id = if has_login { Id::new("auth", "") } else { self.ids.first()?.clone() };
-        // With READ the user can plan again after a failure.
-        Some([acl, &[Acl { perms: needed | Perms::READ | Perms::ADMIN, id }]].concat())
+        // With READ the user can plan again after a failure. But other users share an address, so it gets READ only if
+        // it keeps that permission.
+        let read = if has_login || (self.may)(wanted, Perms::READ) { Perms::READ } else { 0 };
+        Some([acl, &[Acl { perms: needed & !Perms::READ | read | Perms::ADMIN, id }]].concat())
+    }
+
+    /// The ACL for a znode while its content is replaced: it grants what both `now` and `wanted` do, and lends the user
+    /// the permissions `needed`. Also returns whether it has such a loan.
+    pub fn acl_between(&self, now: &[Acl], wanted: &[Acl], needed: i32) -> (Vec<Acl>, bool) {
+        let narrow = intersect_acls(wanted, now);
+        let with_loan = self.with_temporary_grant(&narrow, needed | Perms::READ | Perms::ADMIN, wanted);
+        with_loan.map_or((narrow, false), |acl| (acl, true))
     }
 }
 
@@ -108,7 +118,7 @@ pub(super) fn has_temporary_grant(now: &Znode, then: &Znode) -> bool {
     let temporary_perms = Perms::READ | Perms::ADMIN | Perms::CREATE;
     let extra =
         now.acl.strip_prefix(&then.acl[..]).filter(|_| now.stat.aversion == 0 && now.stat.czxid != then.stat.czxid);
-    extra.is_some_and(|extra| extra.iter().all(|it| it.perms == temporary_perms))
+    extra.is_some_and(|extra| extra.iter().all(|it| it.perms | Perms::READ == temporary_perms))
 }
 
 /// What `acl` is sure to grant `id`.
@@ -117,7 +127,7 @@ fn granted_perms(acl: &[Acl], id: &Id) -> i32 {
 }
 
 /// Whether `acl` may let somebody read whom `other` does not.
-pub(super) fn has_other_readers(acl: &[Acl], other: &[Acl]) -> bool {
+pub fn has_other_readers(acl: &[Acl], other: &[Acl]) -> bool {
     acl.iter().any(|it| it.perms & !granted_perms(other, &it.id) & Perms::READ != 0)
 }
 
@@ -181,8 +191,9 @@ impl Plan {
             let path = || difference.path().to_owned();
             // Returns the ACL to use during the undo. If that has a loan, also queues the step that ends the loan.
             let mut acl_during_undo = |acl: Vec<Acl>, version: i32| {
-                let temporary_acl =
-                    needed_perms.get(difference.path()).and_then(|needed| rights.with_temporary_grant(&acl, *needed));
+                let temporary_acl = needed_perms
+                    .get(difference.path())
+                    .and_then(|needed| rights.with_temporary_grant(&acl, *needed, &acl));
                 let Some(wider) = temporary_acl else { return acl };
                 final_acls.push(Step::SetAcl { path: path(), acl, version, ends_loan: true });
                 wider
@@ -196,10 +207,8 @@ impl Plan {
                     // If the old ACL admits more readers, grant only what both ACLs do until the writes are done.
                     let admits_more_readers = *sets_acl && has_other_readers(&acl_of(then), &acl_of(now));
                     if let Some(needed) = needed_perms.get(difference.path()).filter(|_| admits_more_readers) {
-                        let narrow = intersect_acls(&acl_of(then), &acl_of(now));
-                        let temporary_acl = rights.with_temporary_grant(&narrow, needed | Perms::READ | Perms::ADMIN);
-                        let (ends_loan, acl, mut version) =
-                            (temporary_acl.is_some(), temporary_acl.unwrap_or(narrow), now.stat.aversion);
+                        let (acl, ends_loan) = rights.acl_between(&acl_of(now), &acl_of(then), *needed);
+                        let mut version = now.stat.aversion;
                         if acl != now.acl {
                             narrowing.push(Step::SetAcl { path: path(), acl, version, ends_loan: false });
                             version = version.wrapping_add(1);

@@ -80,6 +80,28 @@ fn no_reader_ever_sees_the_value_or_the_children_of_the_other_side() {
 }
 
 #[test]
+fn a_loan_lets_no_other_user_of_the_address_read() {
+    let then = [guarded("/a", "digest", "app:hash", Perms::ALL), znode("/a/x", "")];
+    for now in [&[][..], &[znode("/a", "open")]] {
+        let mut tree = Model::from_iter(now.iter().chain([&znode("/", "")]).map(|it| (it.path.clone(), it.clone())));
+        for step in steps_without_login(&plan(&then[..], now)) {
+            apply(&mut tree, &step);
+            assert!(!may(&tree["/a"].acl, Perms::READ), "{step:?}");
+        }
+        assert_eq!((&tree["/a"].acl, tree.len()), (&then[0].acl, 3));
+    }
+}
+
+#[test]
+fn an_overwrite_brings_back_the_acl_that_protected_the_value() {
+    let then = Znode { value: Some("secret".into()), ..guarded("/a", "ip", "10.0.0.1", Perms::ALL) };
+    let reversals = [Reversal { fate: Fate::Changed, has_lost_value: true, ..then.clone().into() }];
+    let opened = [Znode { stat: Stat { aversion: 1, ..Stat::default() }, ..znode("/a", "public") }];
+    let steps = reverse(&reversals, &[], opened[..].into(), &Force::Overwrite(None)).steps();
+    assert!(matches!(&steps[..], [Step::SetAcl { acl, .. }, Step::Set { .. }] if *acl == then.acl), "{steps:?}");
+}
+
+#[test]
 fn null_is_not_empty_and_kinds_come_back() {
     let of_kind = |path, stored_owner| Znode { stored_owner, ..znode(path, "") };
     let then =

@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 
 use ringkeeper_client::{Change, Client, Error, Lifetime, NewNode, Refusal};
-use ringkeeper_history::undo::{Plan, Rights, Step, progress, requests};
-use ringkeeper_state::tree::auth::AuthRules;
-use ringkeeper_state::tree::{ZnodeKind, acl};
-use ringkeeper_wire::base::{Acl, ErrorCode, Id, path};
+use ringkeeper_history::undo::{Plan, Step, progress, requests};
+use ringkeeper_state::tree::ZnodeKind;
+use ringkeeper_wire::base::{ErrorCode, path};
 
 use super::preflight;
 use super::source::unchanged;
 use crate::error::Outcome;
+use crate::shell::acl::with_rights;
 use crate::shell::failure::Kind;
 use crate::shell::output::{Bar, note};
 use crate::shell::paths::within;
@@ -23,15 +23,8 @@ const BYTES_MAX: usize = 1_000_000;
 
 /// Turns the plan into a list of writes. If a restored ACL would forbid the later writes, the list grants this user a
 /// temporary ACL entry. So the list depends on the session's identities.
-///
-/// `whoAmI` returns digest users without their password hashes. So hashes are replaced with `x` on both sides, and only
-/// the names are compared. If the password is in fact another one, the server refuses a write later.
 pub(super) fn steps(client: &Client, plan: &Plan) -> Outcome<Vec<Step>> {
-    let redacted = |id: Id| if id.scheme == "digest" { Id::new("digest", &format!("{}:x", id.id)) } else { id };
-    let ids: Vec<Id> = client.who_am_i().wait()?.into_iter().map(redacted).collect();
-    let rules = AuthRules { x509_enabled: true, sasl_enabled: true, ..AuthRules::default() };
-    let may = |list: &[Acl], permission| acl::permits(&acl::redact(list), &ids, permission, &rules);
-    Ok(plan.steps_for(&Rights { ids: &ids, may: &may }))
+    with_rights(client, |rights| plan.steps_for(rights))
 }
 
 /// How many transactions the steps take.

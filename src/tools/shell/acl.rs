@@ -2,6 +2,9 @@
 
 use clap::Args;
 use ringkeeper_client::{Client, pipelined};
+use ringkeeper_history::undo::Rights;
+use ringkeeper_state::tree::acl::{permits, redact};
+use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::{Acl, Id, Perms};
 
 use super::context::Shell;
@@ -63,6 +66,18 @@ pub(crate) fn set_all<'a>(client: &Client, changes: impl Iterator<Item = (String
         progress.report_if_due(|| format!("{done} ACLs are changed"));
     }
     Ok(())
+}
+
+/// Calls `plan` with the rights of the client's session.
+///
+/// `whoAmI` returns digest users without their password hashes. So hashes are replaced with `x` on both sides, and only
+/// the names are compared. If the password is in fact another one, the server refuses a write later.
+pub(crate) fn with_rights<T>(client: &Client, plan: impl FnOnce(&Rights<'_>) -> T) -> Outcome<T> {
+    let redacted = |id: Id| if id.scheme == "digest" { Id::new("digest", &format!("{}:x", id.id)) } else { id };
+    let ids: Vec<Id> = client.who_am_i().wait()?.into_iter().map(redacted).collect();
+    let rules = AuthRules { x509_enabled: true, sasl_enabled: true, ..AuthRules::default() };
+    let may = |list: &[Acl], permission| permits(&redact(list), &ids, permission, &rules);
+    Ok(plan(&Rights { ids: &ids, may: &may }))
 }
 
 pub(crate) fn list(entries: &[Acl]) -> String {

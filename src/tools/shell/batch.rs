@@ -1,7 +1,7 @@
 //! Applies any number of changes for shell commands, split into multis that are small enough for every server.
 
 use ringkeeper_client::{Change, Client, Error, NewNode, Refusal};
-use ringkeeper_wire::base::ErrorCode;
+use ringkeeper_wire::base::{Acl, ErrorCode};
 
 use super::output::{Progress, note};
 use super::{paths, signals};
@@ -73,11 +73,11 @@ fn commit(client: &Client, mut batch: Vec<Change>) -> Outcome {
     Ok(())
 }
 
-/// Creates the missing znodes above `path`, empty and open to all.
-pub(super) fn make_parents(client: &Client, path: &str) -> Outcome {
+/// Creates the missing znodes above `path`, empty and with this ACL.
+pub(super) fn make_parents(client: &Client, path: &str, acl: &[Acl]) -> Outcome {
     for parent in paths::ancestors(path) {
         if client.stat(parent, false).found() == Ok(None) {
-            match client.create(NewNode::new(parent, b"")).wait() {
+            match client.create(NewNode { acl: acl.to_vec(), ..NewNode::new(parent, b"") }).wait() {
                 Ok(_) | Err(Error::Refused(ErrorCode::NodeExists)) => {}
                 Err(error) => return Err(error).about(parent),
             }

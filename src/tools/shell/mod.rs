@@ -16,6 +16,7 @@
 //!   past.rs      --at: znodes from the history      zkcli_hints.rs  hints for zkCli.sh's commands
 //!   java_login.rs  a SASL login from a JAAS file    path_rates.rs  the load of each path, for top
 //!   job/         the program of lock and elect      lock_names.rs  their znodes' names
+//!   exposure.rs  whether a new znode would be too open
 //!
 //!   zkcli/, zkserver.rs, zkcleanup.rs, installation.rs   Apache's scripts
 //! ```
@@ -29,6 +30,7 @@ mod complete;
 pub(crate) mod context;
 mod copy;
 mod edit;
+mod exposure;
 pub(crate) mod failure;
 mod installation;
 mod java_login;

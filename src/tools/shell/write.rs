@@ -15,7 +15,7 @@ use super::output::{Cell, Format};
 use super::server_info::{Scope, ServerInfo};
 use super::text::{self, plural};
 use super::walk::{Walk, WalkOptions};
-use super::{acl, batch, paths};
+use super::{acl, batch, exposure, paths};
 use crate::error::{Explain, Outcome};
 
 /// Far above any `jute.maxbuffer` in use.
@@ -56,6 +56,9 @@ pub(crate) struct Create {
     /// Create missing parents, too
     #[arg(short, long)]
     parents: bool,
+    /// With --parents: create open znodes even below a znode that not everyone may read
+    #[arg(long, requires = "parents", conflicts_with = "acl")]
+    no_acl: bool,
     /// Succeed without a change if the znode already exists
     #[arg(long, conflicts_with_all = ["sequential", "ttl"])]
     if_absent: bool,
@@ -105,17 +108,38 @@ impl NodeArgs {
 pub(super) fn create(shell: &Shell, args: &Create) -> Outcome {
     let node = args.node.build(shell)?;
     if shell.may_write([("create", node.path.as_str())])? {
-        let path = if args.if_absent {
-            create_if_absent(shell, node, args.parents)
-        } else {
-            create_node(shell, node, args.parents)
-        };
+        if args.parents {
+            create_parents(&*shell.client()?, &node, !args.node.acl.is_empty(), args.no_acl)?;
+        }
+        let path = if args.if_absent { create_if_absent(shell, node) } else { create_node(shell, node) };
         shell.out().row(&["path"], &[Cell::text(path?)])?;
     }
     Ok(())
 }
 
-fn create_if_absent(shell: &Shell, node: NewNode, with_parents: bool) -> Outcome<String> {
+/// Creates the missing parents of `node`. They are open to all, unless their nearest ancestor restricts reading. The
+/// user must then choose the ACL of `node`, and the parents get the ancestor's. `no_acl` turns this protection off.
+fn create_parents(client: &Client, node: &NewNode, is_acl_chosen: bool, no_acl: bool) -> Outcome {
+    let is_protected = |it: &exposure::Ancestor<'_>| it.acl.as_deref().is_none_or(exposure::restricts_reading);
+    let ancestor = if no_acl { None } else { exposure::nearest_ancestor(client, &node.path)?.filter(is_protected) };
+    let Some(exposure::Ancestor { path: top, acl }) = ancestor else {
+        return batch::make_parents(client, &node.path, &OPEN_ACL);
+    };
+    let is_new = || node.is_sequential || client.stat(&node.path, false).found() == Ok(None);
+    if !is_acl_chosen && is_new() {
+        let why = format!("{} would be open to all, unlike {top}; create it with --acl, or add --no-acl", node.path);
+        return Err(Kind::Usage.because(why));
+    }
+    match (path::parent(&node.path).filter(|parent| *parent != top), acl.filter(|acl| !exposure::is_incomplete(acl))) {
+        (None, _) => Ok(()),
+        (Some(_), Some(acl)) => batch::make_parents(client, &node.path, &acl),
+        (Some(parent), None) => {
+            Err(Kind::Denied.because(format!("the ACL of {top} is hidden, so {parent} cannot get it; create it first")))
+        }
+    }
+}
+
+fn create_if_absent(shell: &Shell, node: NewNode) -> Outcome<String> {
     let (client, path) = (shell.client()?, node.path.clone());
     // Use ClickHouse Keeper's create-if-not-exists operation if the server has it.
     if client.abilities().about(&path)?.has_keeper_writes {
@@ -126,15 +150,11 @@ fn create_if_absent(shell: &Shell, node: NewNode, with_parents: bool) -> Outcome
             }
         }
     }
-    create_node(shell, node, with_parents)
-        .or_else(|failure| if failure.is(Kind::Exists) { Ok(path) } else { Err(failure) })
+    create_node(shell, node).or_else(|failure| if failure.is(Kind::Exists) { Ok(path) } else { Err(failure) })
 }
 
-fn create_node(shell: &Shell, node: NewNode, with_parents: bool) -> Outcome<String> {
+fn create_node(shell: &Shell, node: NewNode) -> Outcome<String> {
     let (client, path, size) = (shell.client()?, node.path.clone(), node.data.as_ref().map_or(0, Vec::len));
-    if with_parents {
-        batch::make_parents(&client, &path)?;
-    }
     let is_container_or_ttl = matches!(node.lifetime, Lifetime::Container | Lifetime::Ttl(_));
     match client.create(node).wait() {
         Err(Error::Refused(ErrorCode::NoNode)) => {
@@ -193,6 +213,9 @@ pub(crate) struct Touch {
     /// Create missing parents, too
     #[arg(short, long)]
     parents: bool,
+    /// With --parents: create open znodes even below a znode that not everyone may read
+    #[arg(long, requires = "parents")]
+    no_acl: bool,
 }
 
 pub(super) fn touch(shell: &Shell, args: &Touch) -> Outcome {
@@ -201,7 +224,13 @@ pub(super) fn touch(shell: &Shell, args: &Touch) -> Outcome {
         let touched = match client.get(&path, false).found().about(&path)? {
             _ if !shell.may_write([("touch", path.as_str())])? => Ok(()),
             Some(node) => client.set(&path, node.data, node.stat.version).wait().about(&path).map(drop),
-            None => create_node(shell, NewNode::new(&path, b""), args.parents).map(drop),
+            None => {
+                let node = NewNode::new(&path, b"");
+                if args.parents {
+                    create_parents(&client, &node, false, args.no_acl)?;
+                }
+                create_node(shell, node).map(drop)
+            }
         };
         // A concurrent write by another client has triggered the watches too, so it counts as success.
         touched.or_else(

@@ -22,6 +22,9 @@ async function childrenOf(path) {
   }
 }
 
+/** An entry as `ringkeeper shell` writes it. @param {{ scheme: string, id: string, perms: number }} entry */
+const aclText = ({ scheme, id, perms }) => `${scheme}:${id}:${[...'cdrwa'].filter(it => perms & (1 << 'rwcda'.indexOf(it))).join('')}`;
+
 /** Paths are relative to `top`. @param {string} top */
 async function linesOf(top) {
   /** @type {object[]} */
@@ -34,7 +37,7 @@ async function linesOf(top) {
     if (!node || node.owner || path === '/zookeeper') continue;
     const text = toText(fromBase64(node.value));
     const value = node.value === null ? {} : text === null ? { base64: node.value } : { value: text };
-    lines.push({ path: path.slice(top === '/' ? 0 : top.length) || '/', ...value });
+    lines.push({ path: path.slice(top === '/' ? 0 : top.length) || '/', ...value, acl: node.acl.map(aclText) });
     for (const name of node.children > 0 ? await childrenOf(path) : []) paths.push(childOf(path, name));
   }
   return lines.map((line, at) => `${JSON.stringify(at === 0 ? { ...line, znodes: lines.length } : line)}\n`).join('');
@@ -47,7 +50,7 @@ export function Export({ node, onClose }) {
   return html`
     <${Dialog} title="Export ${plain(node.path)}" action="Export" isReady=${fits} onSubmit=${save} onClose=${onClose}>
       <p>${plural(node.descendants + 1, 'znode')} with ${bytes(node.bytes)}, as JSON lines for <code>ringkeeper shell cp -r json:FILE PATH</code>.</p>
-      <p class="soft">ACLs and ephemerals are left out. The znodes are read one after the other, so this is no backup of one moment.</p>
+      <p class="soft">The file has the values and their ACLs, so keep it private. Ephemerals are left out. The znodes are read one after the other, so this is no backup of one moment.</p>
       ${!fits && html`
         <${Notice} tone="warning">
           The console exports up to ${count(ZNODES_MAX)} znodes and ${bytes(BYTES_MAX)}. Use <code>ringkeeper shell cp -r PATH json:FILE</code>.

@@ -35,7 +35,7 @@ pub(crate) struct Diff {
 
 pub(crate) fn diff(shell: &Shell, args: &Diff) -> Outcome {
     let target = args.target.as_ref().unwrap_or(&args.source).clone();
-    let ends = CopyArgs { source: args.source.clone(), target, no_acl: args.no_acl };
+    let ends = CopyArgs { source: args.source.clone(), no_acl: args.no_acl || target.starts_with("dir:"), target };
     if args.when.is_past() {
         return diff_with_past(shell, &ends, &args.when);
     }

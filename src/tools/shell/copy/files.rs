@@ -15,7 +15,7 @@ use crate::error::{Explain, Outcome};
 use crate::shell::failure::Kind;
 use crate::shell::output::{Progress, note};
 use crate::shell::write::read_value;
-use crate::shell::{paths, signals};
+use crate::shell::{exposure, paths, signals};
 
 const VALUE_FILE_NAME: &str = ".znode";
 const RESERVED_NAMES: [&str; 2] = [VALUE_FILE_NAME, ".git"];
@@ -51,6 +51,17 @@ fn children(directory: &Path, parent: &str) -> Outcome<Vec<String>> {
         found.extend((!RESERVED_NAMES.contains(&name.as_str())).then_some(path));
     }
     Ok(found)
+}
+
+/// Fails if the source has a znode that not everyone may read. A directory keeps no ACLs, so copying it back would make
+/// that znode open to all.
+pub(super) fn check_acls(tree: &Subtree) -> Outcome {
+    match tree.iter().find(|(_, entry)| !entry.is_ephemeral() && exposure::restricts_reading(&entry.acl)) {
+        Some((path, _)) => Err(Kind::Usage.because(format!(
+            "an ACL protects {path} in the source, and a directory keeps no ACLs; copy to json:FILE, or add --no-acl"
+        ))),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn write(root: &Path, plan: &Plan<'_>) -> Outcome {

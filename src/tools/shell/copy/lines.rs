@@ -1,8 +1,9 @@
 //! Reads and writes a subtree as JSON lines (`json:FILE`), for `cp`, `sync` and `diff`.
 //! Each line is one znode, and parents come first.
 
-use std::fs::File;
+use std::fs::{self, File, Permissions};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use base64::Engine;
@@ -16,7 +17,7 @@ use super::plan::{CopyNode, Subtree};
 use crate::error::{Explain, Outcome};
 use crate::shell::failure::Kind;
 use crate::shell::text::{as_text, unique_name};
-use crate::shell::{acl, paths};
+use crate::shell::{acl, exposure, paths};
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -115,6 +116,12 @@ pub(super) fn write(file: Option<&Path>, tree: &Subtree) -> Outcome {
     let Some(file) = file else { return Ok(print(ringkeeper_sys::output::Stream, tree)?) };
     // Write through a link, a pipe or a device, instead of replacing it.
     if file.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+        // A file behind a link keeps its mode when it is opened.
+        if file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o077 != 0)
+            && tree.values().any(|entry| exposure::restricts_reading(&entry.acl))
+        {
+            fs::set_permissions(file, Permissions::from_mode(0o600)).about(file.display())?;
+        }
         return create_private(file).and_then(|opened| print(opened, tree)).about(file.display());
     }
     let draft = Draft::open(file, file.with_extension(unique_name()), &durable::private());

@@ -14,7 +14,7 @@ use clap::Args;
 pub(super) use compare::{Diff, diff};
 use plan::{CopyNode, CopyStep, Plan, Subtree, plan};
 use ringkeeper_client::{Client, Options};
-use ringkeeper_wire::base::path;
+use ringkeeper_wire::base::{OPEN_ACL, path};
 
 use super::batch;
 use super::context::Shell;
@@ -34,7 +34,7 @@ pub(crate) struct CopyArgs {
     source: String,
     /// Same forms as SOURCE
     target: String,
-    /// Do not copy ACLs: new znodes are open to everyone
+    /// Do not copy ACLs, even if that exposes values: new znodes are open to everyone
     #[arg(long)]
     no_acl: bool,
 }
@@ -106,7 +106,7 @@ impl Location {
 
 impl CopyArgs {
     fn walk_options(&self) -> WalkOptions {
-        WalkOptions { acl: !self.no_acl && !self.target.starts_with("dir:"), ..WalkOptions::default() }
+        WalkOptions { acl: !self.no_acl, ..WalkOptions::default() }
     }
 }
 
@@ -176,7 +176,10 @@ fn transfer(
     extra_znodes: ExtraZnodes,
 ) -> Outcome {
     let deletes = extra_znodes == ExtraZnodes::Delete;
-    znodes::check_acls(new)?;
+    match target {
+        Location::Directory(_) => files::check_acls(new)?,
+        _ => znodes::check_acls(new)?,
+    }
     match new.values().filter(|entry| entry.is_ephemeral()).count() {
         0 => {}
         count if count == new.len() => return Err(Kind::Usage.because("the source is ephemeral; cat prints its value")),
@@ -195,7 +198,7 @@ fn transfer(
     {
         // Refuse a copy that would expose values under a wider ACL. Only `sync` may change existing ACLs.
         znodes::check_parent(client, root)?;
-        znodes::check_exposure(client, root, &old, &steps, deletes)?;
+        znodes::check_exposure(client, root, [&old, new], &steps, deletes)?;
     }
     let names: Vec<_> = steps.iter().map(|(path, step)| (step.verb(), target.name(path))).collect();
     let listed = names.iter().map(|(verb, name)| (*verb, name.as_str()));
@@ -270,6 +273,6 @@ pub(super) fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
     if batch::batch_len(&changes) < changes.len() {
         shell.confirm(|| format!("{from} is too large for one transaction. It is copied first, and then deleted."))?;
     }
-    batch::make_parents(&client, &to)?;
+    batch::make_parents(&client, &to, &OPEN_ACL)?;
     batch::apply(&client, &changes)
 }

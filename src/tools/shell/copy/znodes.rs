@@ -1,15 +1,18 @@
 //! Reads and writes a subtree in an ensemble, for `cp`, `mv`, `sync` and `diff`.
 //! Also checks that a copy does not expose data under a wider ACL.
 
+use std::collections::BTreeMap;
+
 use ringkeeper_client::{Change, Client, NewNode};
-use ringkeeper_wire::base::{OPEN_ACL, path};
+use ringkeeper_history::undo::has_other_readers;
+use ringkeeper_wire::base::{Acl, OPEN_ACL, Perms, path};
 
 use super::plan::{CopyNode, CopyStep, Plan, Subtree};
-use crate::error::{Explain, Outcome};
+use crate::error::Outcome;
 use crate::shell::failure::Kind;
 use crate::shell::paths::{join, within};
 use crate::shell::walk::{Visit, Walk, WalkOptions};
-use crate::shell::{acl, batch};
+use crate::shell::{acl, batch, exposure};
 
 pub(super) fn read(client: &Client, root: &str, walk_options: WalkOptions) -> Outcome<Subtree> {
     let entry = |Visit { path, data, acl, stat, .. }| {
@@ -38,22 +41,62 @@ pub(super) fn changes(root: &str, plan: &Plan<'_>) -> Vec<Change> {
     plan.iter().filter_map(|(path, step)| change(join(root, path), step)).collect()
 }
 
+/// A setACL cannot be part of a multi, so the order keeps values from being exposed: ACLs are narrowed before the other
+/// writes, and get their final form afterwards.
 pub(super) fn write(client: &Client, root: &str, plan: &Plan<'_>) -> Outcome {
-    batch::make_parents(client, root)?;
-    batch::apply(client, &changes(root, plan))?;
-    let lists = plan.iter().filter_map(|(path, step)| match step {
-        CopyStep::SetAcl { old, new } => Some((join(root, path), new.acl.as_slice(), old.stat.aversion)),
-        _ => None,
+    let interim = interim_acls(client, plan)?;
+    let narrowing = interim.iter().map(|(path, (acl, version))| (join(root, path), acl.as_slice(), *version));
+    let final_acls = plan.iter().filter_map(|(path, step)| {
+        let CopyStep::SetAcl { old, new } = step else { return None };
+        let version = old.stat.aversion.wrapping_add(interim.contains_key(path).into());
+        Some((join(root, path), new.acl.as_slice(), version))
     });
-    acl::set_all(client, lists)
+    batch::make_parents(client, root, &OPEN_ACL)?;
+    let written = acl::set_all(client, narrowing)
+        .and_then(|()| batch::apply(client, &changes(root, plan)))
+        .and_then(|()| acl::set_all(client, final_acls));
+    match interim.keys().next() {
+        Some(path) => written.map_err(|failure| {
+            failure.hint(&format!("{} may have a temporary ACL until a sync succeeds", join(root, path)))
+        }),
+        None => written,
+    }
 }
 
-/// Fails if an ACL of the source is incomplete. For a client without the ADMIN permission, a server replaces password
-/// hashes with `x`. No password would match a copy of such an entry.
+/// The ACLs to set before the writes, with the versions that they replace. A znode needs one if its value or its
+/// children change, and its present ACL has readers that its source lacks.
+fn interim_acls<'a>(client: &Client, plan: &Plan<'a>) -> Outcome<BTreeMap<&'a str, (Vec<Acl>, i32)>> {
+    let mut needed_perms = BTreeMap::<&str, i32>::new();
+    for (path, step) in plan {
+        let (path, permission) = match step {
+            CopyStep::Create(_) => (path::parent(path), Perms::CREATE),
+            CopyStep::Delete(_) => (path::parent(path), Perms::DELETE),
+            CopyStep::Set { .. } => (Some(*path), Perms::WRITE),
+            CopyStep::SetAcl { .. } => continue,
+        };
+        path.into_iter().for_each(|path| *needed_perms.entry(path).or_default() |= permission);
+    }
+    let too_open = Vec::from_iter(plan.iter().filter_map(|(path, step)| match step {
+        CopyStep::SetAcl { old, new } if has_other_readers(&old.acl, &new.acl) => {
+            Some((*path, *old, *new, *needed_perms.get(path)?))
+        }
+        _ => None,
+    }));
+    // Not every server has `whoAmI`, so ask only if necessary.
+    if too_open.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    acl::with_rights(client, |rights| {
+        let interim = too_open.into_iter().map(|(path, old, new, needed)| {
+            (path, (rights.acl_between(&old.acl, &new.acl, needed).0, old.stat.aversion))
+        });
+        interim.collect()
+    })
+}
+
+/// Fails if an ACL of the source lacks its password hashes.
 pub(super) fn check_acls(tree: &Subtree) -> Outcome {
-    let is_hidden =
-        |entry: &CopyNode| entry.acl.iter().any(|acl| acl.id.scheme == "digest" && acl.id.id.ends_with(":x"));
-    match tree.iter().find(|(_, entry)| !entry.is_ephemeral() && is_hidden(entry)) {
+    match tree.iter().find(|(_, entry)| !entry.is_ephemeral() && exposure::is_incomplete(&entry.acl)) {
         Some((path, _)) => Err(Kind::Denied
             .because(format!("the ACL of {path} in the source is hidden; log in as its admin, or copy with --no-acl"))),
         None => Ok(()),
@@ -63,9 +106,19 @@ pub(super) fn check_acls(tree: &Subtree) -> Outcome {
 /// Refuses a copy that may make a value readable to more clients. `old` is the current target. There are two cases:
 /// - A target znode exists with another ACL than its source, and the command may not change ACLs (`sets_acls`).
 /// - A new znode would be open to all because its source has no ACL, as with a file, but its parent is protected.
-pub(super) fn check_exposure(client: &Client, root: &str, old: &Subtree, plan: &Plan<'_>, sets_acls: bool) -> Outcome {
+pub(super) fn check_exposure(
+    client: &Client,
+    root: &str,
+    [old, new]: [&Subtree; 2],
+    plan: &Plan<'_>,
+    sets_acls: bool,
+) -> Outcome {
+    // A parent that the copy creates or changes has the ACL of its source.
     let is_protected = |below: &str| match path::parent(below) {
-        Some(parent) => Ok(old.get(parent).is_some_and(|parent| parent.acl != OPEN_ACL)),
+        Some(parent) => {
+            let mut lists = [new, old].into_iter().filter_map(|tree| Some(&tree.get(parent)?.acl));
+            Ok(lists.find(|acl| !acl.is_empty()).is_some_and(|acl| *acl != OPEN_ACL))
+        }
         None => is_protected_above(client, root),
     };
     for (below, step) in plan {
@@ -93,10 +146,5 @@ pub(super) fn check_parent(client: &Client, root: &str) -> Outcome {
 
 /// Whether the nearest znode above `root` is not open to all.
 fn is_protected_above(client: &Client, root: &str) -> Outcome<bool> {
-    for parent in std::iter::successors(path::parent(root), |parent| path::parent(parent)) {
-        if let Some((acl, _)) = client.acl(parent).found().about(parent)? {
-            return Ok(acl != OPEN_ACL);
-        }
-    }
-    Ok(false)
+    Ok(exposure::nearest_ancestor(client, root)?.is_some_and(|it| it.acl.is_none_or(|acl| acl != OPEN_ACL)))
 }
