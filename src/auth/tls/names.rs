@@ -1,8 +1,10 @@
 //! The facts of a certificate: its subject as Java writes it, its other names, and its validity.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::IpAddr;
 
+use ringkeeper_wire::base::acl_names::ALTERNATIVE_NAME;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
@@ -13,8 +15,11 @@ use super::der;
 /// The names and the validity of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Facts {
-    /// The subject in the format of Java's `X500Principal.getName`, which `x509` ACLs are compared with (parity A-41).
+    /// The subject in the format of Java's `X500Principal.getName`.
     pub subject: String,
+    /// The holder's `x509` identity, on every port and in every record. It is the subject (parity A-41), or the
+    /// alternative names if that is empty. `None`: nothing distinguishes the holder from others.
+    pub identity: Option<String>,
     /// Host names and addresses.
     pub hosts: Vec<String>,
     /// The first and the last second of its validity, since 1970.
@@ -30,6 +35,7 @@ impl Facts {
         let validity = certificate.validity();
         Some(Facts {
             subject: java_name(certificate.subject()),
+            identity: identity(&certificate),
             hosts: hosts(&certificate),
             valid: (validity.not_before.timestamp(), validity.not_after.timestamp()),
             until: validity.not_after.to_string(),
@@ -79,9 +85,42 @@ pub(super) fn label(certificate: &[u8]) -> String {
     }
 }
 
+fn identity(certificate: &X509Certificate<'_>) -> Option<String> {
+    if certificate.subject().iter_attributes().any(|it| !it.as_slice().trim_ascii().is_empty()) {
+        return Some(java_name(certificate.subject()));
+    }
+    alternative_identity(&certificate.subject_alternative_name().ok()??.value.general_names)
+}
+
+/// Writes alternative names as a distinguished name, because Apache accepts nothing else in an ACL. No subject has the
+/// same text, because [`java_attribute`] writes the value of a numbered attribute in hexadecimal.
+fn alternative_identity(names: &[GeneralName<'_>]) -> Option<String> {
+    // SPIFFE identifies a workload by its URI alone. Its host names may differ between instances.
+    let is_uri = |name: &GeneralName<'_>| matches!(name, GeneralName::URI(_));
+    let has_uri = names.iter().any(is_uri);
+    let attribute = |name: &GeneralName<'_>| {
+        let (kind, value) = match name {
+            GeneralName::URI(uri) => ("URI", (*uri).to_owned()),
+            GeneralName::RFC822Name(address) => ("email", (*address).to_owned()),
+            GeneralName::DNSName(_) => ("DNS", host(name)?),
+            GeneralName::IPAddress(_) => ("IP", host(name)?),
+            // Two certificates might differ only in this name.
+            _ => return None,
+        };
+        (!value.is_empty()).then(|| format!("{ALTERNATIVE_NAME}={kind}:{}", escaped(&value)))
+    };
+    let attributes =
+        names.iter().filter(|it| !has_uri || is_uri(it)).map(attribute).collect::<Option<BTreeSet<_>>>()?;
+    (!attributes.is_empty()).then(|| Vec::from_iter(attributes).join(","))
+}
+
 fn hosts(certificate: &X509Certificate<'_>) -> Vec<String> {
     let Ok(Some(names)) = certificate.subject_alternative_name() else { return Vec::new() };
-    let host = |name: &GeneralName<'_>| match name {
+    names.value.general_names.iter().filter_map(host).collect()
+}
+
+fn host(name: &GeneralName<'_>) -> Option<String> {
+    match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {
             let ip = <[u8; 4]>::try_from(*bytes)
@@ -90,8 +129,7 @@ fn hosts(certificate: &X509Certificate<'_>) -> Vec<String> {
             ip.ok().map(|ip| ip.to_canonical().to_string())
         }
         _ => None,
-    };
-    names.value.general_names.iter().filter_map(host).collect()
+    }
 }
 
 /// The attributes that have a name; Java writes the others as numbers, and their values as bytes.
@@ -121,8 +159,9 @@ fn java_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let kind = attribute.attr_type().to_id_string();
     let (tag, value) = (attribute.attr_value().tag().0, attribute.as_slice());
     let named = ATTRIBUTE_NAMES.iter().find(|(number, _)| *number == kind);
-    match named.filter(|_| STRING_TAGS.contains(&tag)) {
-        Some((_, name)) => format!("{name}={}", escaped(&String::from_utf8_lossy(value))),
+    // Java replaces bytes that are not UTF-8, which gives different subjects one name. Here they stay hexadecimal.
+    match named.filter(|_| STRING_TAGS.contains(&tag)).zip(str::from_utf8(value).ok()) {
+        Some(((_, name), text)) => format!("{name}={}", escaped(text)),
         None => {
             let mut text = format!("{}=#", named.map_or(&*kind, |(_, name)| name));
             for byte in der::encode(tag as u8, &[value]) {
@@ -185,9 +224,33 @@ mod tests {
         }
     }
 
+    #[test]
+    fn subjects_that_are_not_utf8_stay_apart() {
+        let name = |latin1: &[u8]| java_name(&X509Name::from_der(&subject(&[0x55, 4, 3], 0x14, latin1)).unwrap().1);
+        assert_eq!([name(b"J\xf6rg"), name(b"J\xfcrg")], ["CN=#14044af67267", "CN=#14044afc7267"]);
+    }
+
+    #[test]
+    fn alternative_names_identify_their_holder_or_nobody() {
+        use GeneralName::{DNSName, IPAddress, Invalid, RFC822Name, URI};
+        let unknown = Invalid(x509_parser::asn1_rs::Tag(9), b"x");
+        for (names, expected) in [
+            (vec![DNSName("a"), URI("spiffe://x/a"), unknown.clone()], Some("2.5.29.17=URI:spiffe://x/a")),
+            (vec![URI("b"), URI("a,CN=b")], Some(r"2.5.29.17=URI:a\,CN\=b,2.5.29.17=URI:b")),
+            (vec![IPAddress(&[10, 0, 0, 1]), DNSName("a")], Some("2.5.29.17=DNS:a,2.5.29.17=IP:10.0.0.1")),
+            (vec![RFC822Name("a@b")], Some("2.5.29.17=email:a@b")),
+            (vec![DNSName("a"), unknown], None),
+            (vec![URI("")], None),
+            (vec![], None),
+        ] {
+            assert_eq!(alternative_identity(&names).as_deref(), expected);
+            assert!(expected.is_none_or(ringkeeper_wire::base::acl_names::is_x509_name));
+        }
+    }
+
     fn facts(subject: &str, hosts: &[&str]) -> Facts {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-        Facts { subject: subject.to_owned(), hosts, valid: (0, 0), until: String::new() }
+        Facts { subject: subject.to_owned(), identity: None, hosts, valid: (0, 0), until: String::new() }
     }
 
     #[test]

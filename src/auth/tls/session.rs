@@ -138,8 +138,8 @@ impl Session {
         self.flush(records);
     }
 
-    /// Verifies the peer's host name, and returns the subject of its certificate. `None` if it presented no
-    /// certificate.
+    /// Verifies the peer's host name, and returns its [`Facts::identity`]. `None` if it presented no
+    /// certificate, or one that identifies nobody.
     ///
     /// If host name verification is on, the certificate must name the peer's `address`, or one of the host names in
     /// `hosts`. The validity dates are always checked, because a resumed session skips certificate verification, and
@@ -162,7 +162,16 @@ impl Session {
                 facts.subject
             ));
         }
-        Ok(Some(facts.subject))
+        Ok(facts.identity)
+    }
+
+    /// Turns host name verification on for [`Session::other`]. Error messages name `setting` as the cause.
+    pub fn verify_host_name(&mut self, setting: &'static str) {
+        self.hostname_setting.get_or_insert(setting);
+    }
+
+    pub fn has_certificate(&self) -> bool {
+        self.tls.peer_certificates().is_some_and(|chain| !chain.is_empty())
     }
 
     /// The hosts in the other side's certificate.

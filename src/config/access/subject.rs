@@ -1,6 +1,8 @@
 //! The server compares x509 names as text, in the form of Java's `X500Principal.getName`. keytool and OpenSSL print
 //! other forms, which are converted here.
 
+use ringkeeper_wire::base::acl_names::ALTERNATIVE_NAME;
+
 use super::document::Fault;
 
 /// The attributes that the server writes by name. It writes the others as `OID=#HEX`.
@@ -68,6 +70,7 @@ fn attribute(text: &str) -> Option<String> {
     // that type for the email address, serial number and DN qualifier. For other attributes it is unknown, so give up.
     let tag = match (named, kind) {
         (Some(name), _) => return Some(format!("{name}={}", escaped(&value))),
+        (_, ALTERNATIVE_NAME) => return Some(format!("{kind}={}", escaped(&value))),
         (_, "1.2.840.113549.1.9.1") => IA5_STRING,
         (_, "2.5.4.5" | "2.5.4.46") => PRINTABLE_STRING,
         _ => return None,

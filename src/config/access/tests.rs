@@ -122,6 +122,7 @@ fn x509_names_get_the_spelling_of_the_server() {
         ("cn = app , O=Example Ltd; S=Bern", "CN=app,O=Example Ltd,ST=Bern"),
         (r#"CN="a, b " + OID.2.5.4.10=Z\C3\BC"#, r"CN=a\, b\ +O=Zü"),
         ("emailAddress=a@b, CN=a=b:c", r"1.2.840.113549.1.9.1=#1603614062,CN=a\=b:c"),
+        ("OID.2.5.29.17 = URI:spiffe://example.org/app", "2.5.29.17=URI:spiffe://example.org/app"),
         ("2.5.4.12=#0C0141,SERIALNUMBER=7", "2.5.4.12=#0c0141,2.5.4.5=#130137"),
     ] {
         for text in [written, spelled] {

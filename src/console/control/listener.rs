@@ -227,7 +227,7 @@ async fn detect_protocol(
                 stream.get_ref().1.peer_certificates().and_then(|chain| tls::Facts::of(chain.first()?));
             serve(
                 stream,
-                Caller { address, is_tls: true, certificate: peer_certificate.map(|facts| facts.subject) },
+                Caller { address, is_tls: true, certificate: peer_certificate.and_then(|facts| facts.identity) },
                 is_busy,
                 &port,
             )

@@ -1,5 +1,8 @@
 //! The ids that ACL entries of the schemes `sasl` and `x509` may have.
 
+/// The number of the extension subjectAltName. It is the attribute in the identity of a certificate without a subject.
+pub const ALTERNATIVE_NAME: &str = "2.5.29.17";
+
 /// Whether ZooKeeper accepts `text` as a SASL name: any text without `@`, `service@REALM` or `service/host@REALM`
 /// (parity A-40).
 pub fn is_sasl_name(text: &str) -> bool {

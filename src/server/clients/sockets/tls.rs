@@ -266,7 +266,7 @@ impl ClientSockets {
             out.dirty.push(id);
         }
         tls_state.permit.take_if(|_| session.is_open());
-        // When the handshake completes, `other` checks the client's certificate and returns its subject, if any.
+        // When the handshake completes, `other` checks the client's certificate and returns its identity, if any.
         let peer_subject = (session.is_open() && !was_open).then(|| session.other(conn.peer, &[], now.wall));
         // Estimate what rustls buffers: all bytes since it last produced plaintext or finished the handshake.
         tls_state.rustls_buffered_bytes = if plain.is_empty() && peer_subject.is_none() {
