@@ -282,7 +282,7 @@ pub static KEYS: &[Key] = &[
     key("ssl.quorum.enabledProtocols", Property, "", Ensemble(Judged(secure::protocols)), "TLS versions between members; TLSv1.3,TLSv1.2 when unset"),
     key("ssl.quorum.ciphersuites", Property, "", Ensemble(Judged(secure::suites)), "cipher suites by IANA name, in order of preference; all secure suites when unset"),
     key("ssl.quorum.clientAuth", Property, "need", Ensemble(Judged(secure::client_auth)), "certificates of connecting members: need = required, want = optional, none = not requested"),
-    key("ssl.quorum.hostnameVerification", Property, "", Ensemble(Flag(|d, v| d.members_tls.names = Some(v))), "on outgoing connections, require the member's certificate to name its host; when unset, on only with fips-mode=false"),
+    key("ssl.quorum.hostnameVerification", Property, "", Ensemble(Flag(|d, v| d.members_tls.names = Some(v))), "on outgoing connections, require the member's certificate to name its host; when unset, on as soon as the certificates of all members have passed"),
     key("ssl.quorum.clientHostnameVerification", Property, "", Ensemble(Flag(|d, v| d.members_tls.callers_names = Some(v))), "on incoming connections, require the member's certificate to name its source host; defaults to, and requires, ssl.quorum.hostnameVerification"),
     key("ssl.quorum.allowReverseDnsLookup", Property, "false", Pointless(UNREAD, "certificates are matched against the host names in the server list"), "reverse DNS lookup of member addresses"),
     key("ssl.quorum.crl", Property, "false", Ensemble(Judged(secure::revocation)), "reject revoked member certificates; requires ringkeeper.sslQuorumCrlFile"),
@@ -301,7 +301,7 @@ pub static KEYS: &[Key] = &[
     key("quorum.auth.server.saslLoginContext", Native, "QuorumServer", Ensemble(Text(|d, v| d.login.members.callers_section = v.to_owned())), "JAAS section with the users that other members may log in as"),
     key("quorum.auth.kerberos.servicePrincipal", Native, "zkquorum/localhost", Ensemble(Text(|d, v| d.login.members.service = v.to_owned())), "Kerberos service principal of the other members; _HOST is replaced by each member's host"),
     key("quorum.cnxn.threads.size", Native, "20", Pointless(UNREAD_INT, THREADS), "threads for connections between members"),
-    key("fips-mode", Property, "true", Honoured(Flag(|d, v| d.fips_mode = v)), "only sets the default of ssl.quorum.hostnameVerification: host names are verified by default if fips-mode is false"),
+    key("fips-mode", Property, "true", Honoured(Flag(|d, v| d.fips_mode = v)), "false = an unset ssl.quorum.hostnameVerification means true from the start"),
 
     // Authentication and authorisation: CF-130 to CF-153.
     key("authProvider.*", Property, "", Honoured(Judged(parsers::auth_provider)), "enable an additional built-in authentication scheme, by the name of ZooKeeper's provider class"),

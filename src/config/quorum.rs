@@ -90,6 +90,16 @@ pub struct SecureQuorumConfig {
     /// The timeout for the first byte of an incoming connection.
     pub detection_timeout_ms: u32,
     pub tls: tls::Settings,
+    /// `None` if the settings turn host name verification on or off.
+    pub default_verification: Option<DefaultVerification>,
+}
+
+/// The connections on which host names are verified, once all members' certificates have passed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DefaultVerification {
+    BothDirections,
+    /// `ssl.quorum.clientHostnameVerification=false`.
+    Outgoing,
 }
 
 impl SecureQuorumConfig {
@@ -102,7 +112,7 @@ impl SecureQuorumConfig {
 impl Default for SecureQuorumConfig {
     fn default() -> Self {
         let tls = tls::Settings { others: tls::PeerKind::Members, ..tls::Settings::default() };
-        SecureQuorumConfig { is_on: false, unified: false, detection_timeout_ms: 5000, tls }
+        SecureQuorumConfig { is_on: false, unified: false, detection_timeout_ms: 5000, tls, default_verification: None }
     }
 }
 

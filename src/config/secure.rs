@@ -9,6 +9,7 @@ use super::draft::{Draft, Setting, TlsOptions};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, ConfigErrorKind, ConfigResult, Place};
 use super::parsers;
+use super::quorum::DefaultVerification;
 
 pub(super) fn port(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let port = parse_port(&setting.key, &setting.value, &setting.place)?;
@@ -135,7 +136,13 @@ pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult 
     // `names` is the setting `hostnameVerification`, and `callers_names` is `clientHostnameVerification`.
     secure.tls.callers_are_named = clients.names.unwrap_or(true) && clients.callers_names.unwrap_or(false);
     // In FIPS mode Apache never verifies members' host names, even if configured to (TL-38). Here FIPS mode only
-    // changes the default.
+    // delays the verification until all members have passed it.
+    config.quorum.secure.default_verification =
+        (members.names.is_none() && draft.fips_mode).then_some(if members.callers_names == Some(false) {
+            DefaultVerification::Outgoing
+        } else {
+            DefaultVerification::BothDirections
+        });
     let quorum = &mut config.quorum.secure.tls;
     quorum.dialled_are_named = members.names.unwrap_or(!draft.fips_mode);
     quorum.callers_are_named = quorum.dialled_are_named && members.callers_names.unwrap_or(true);

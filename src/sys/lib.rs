@@ -22,3 +22,4 @@ pub mod random;
 pub mod recycler;
 #[allow(unsafe_code)]
 pub mod socket;
+pub mod socket_owner;

@@ -28,6 +28,9 @@ pub const FIELD_TOO_LONG: &str = "a field is longer than jute.maxbuffer can allo
 /// Begins a line in a leader's `srvr` about a voter that the leader cannot connect to. `ID at ADDRESS` follows.
 pub const CANNOT_DIAL: &str = "Cannot dial: server ";
 
+/// Begins a line in `srvr` about a member whose certificate keeps host name verification from beginning.
+pub const NAMES_UNVERIFIED: &str = "Host names are not verified: ";
+
 // The public type `ElectionReport` gives a cause only as a string.
 pub const PLANNED_HANDOVER: &str = "a planned hand-over";
 

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use ringkeeper_config::keys::{Class, KEYS, Origin, Reading};
+use ringkeeper_config::quorum::DefaultVerification;
 use ringkeeper_config::{
     Config, ConfigError, ConfigErrorKind, NoticeLevel, Outside, Place, Request, Role, Setting, assemble, placement,
 };
@@ -618,6 +619,14 @@ fn members_speak_as_apaches_do_with_the_same_settings() {
     ] {
         let tls = quorum(text).tls;
         assert_eq!((tls.dialled_are_named, tls.callers_are_named), (dialled, callers), "{text}");
+    }
+    for (text, expected) in [
+        ("", Some(DefaultVerification::BothDirections)),
+        ("ssl.quorum.clientHostnameVerification=false", Some(DefaultVerification::Outgoing)),
+        ("ssl.quorum.hostnameVerification=false", None),
+        ("fips-mode=false", None),
+    ] {
+        assert_eq!(quorum(text).default_verification, expected, "{text}");
     }
     // A server on its own has nobody to speak to.
     assert!(good("sslQuorum=true").members_tls().is_none());

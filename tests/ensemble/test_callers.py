@@ -123,6 +123,20 @@ def test_a_joiner_beside_a_member_follows_unlisted(hosts: Hosts) -> None:
     wait_for("the joiner serves", lambda: hosts.mode(1, 2182), 30)
 
 
+@pytest.mark.parametrize("more", [RECONFIG, ["observerMasterPort=2191"]], ids=["leader", "observer master"])
+def test_an_unlisted_observer_on_another_members_host_stays_out(hosts: Hosts, more: list[str]) -> None:
+    leader = hosts.form(1, 2, more=more)
+    master = leader if more is RECONFIG else 3 - leader
+    observer = f"server.5=zk{3 - master}:2889:3889:observer;2182"
+    hosts.configure(5, *more, line(1), line(2), observer)
+    hosts.start(5, host=3 - master)
+    wait_for("it is refused", lambda: hosts.has(master, "server.log", "refused server 5 from"), 60)
+    expect(not hosts.mode(3 - master, 2182), "an unlisted observer serves")
+    if more is RECONFIG:
+        expect(hosts.reconfig(leader, [line(1), line(2), observer]) == 0, "the list stays")
+        wait_for("the listed observer serves", lambda: hosts.mode(3 - master, 2182), 60)
+
+
 def test_a_reconfig_lets_in_the_joiner_that_it_needs(hosts: Hosts) -> None:
     leader = hosts.form(2, 3, 4, more=RECONFIG)
     for joiner, kind in (1, "ringkeeper"), (5, hosts.apache):

@@ -75,6 +75,26 @@ def test_a_wrong_name_and_a_broken_store(ensemble: Make, tmp_path: Path) -> None
           "server 2 cannot load the changed files of ssl.quorum.*")
 
 
+def test_host_names_are_verified_once_all_members_have_passed(ensemble: Make, tmp_path: Path) -> None:
+    desk = with_quorum_tls(made := ensemble(start=False), tmp_path)
+    shutil.copy(tmp_path / "old/elsewhere.pem", tmp_path / "3.pem")
+    made.__enter__()
+    until(desk, ["status"], "GOOD", "Host names are not verified: the certificate of server 3 (CN=elsewhere")
+    desk.run("ok-to-stop", "--wait", 3)
+    made[3].restart()
+    shutil.copy(tmp_path / "old/localhost.pem", tmp_path / "3.pem")
+    wait_for("all verify", lambda: all("host names are verified from now on" in it.log.read_text() for it in made.members), 90)
+    wait_for("the warning ends", lambda: "not verified" not in desk.run("status", code=None, env=SUPER), 30)
+    # A restart does not suspend the verification.
+    for member in made.members:
+        member.stop()
+    shutil.copy(tmp_path / "old/elsewhere.pem", tmp_path / "3.pem")
+    made.launch()
+    made.wait_serving(made.members[:2])
+    until(desk, ["status"], "DEGRADED", "rejects the certificate of server 3 (CN=elsewhere")
+    assert not made[3].serves()
+
+
 def test_rejected_handshakes_prevent_a_quorum(ensemble: Make, tmp_path: Path) -> None:
     desk = with_quorum_tls(made := ensemble(start=False), tmp_path)
     for member in made.members:

@@ -98,7 +98,7 @@ pub(super) fn differences(version: Option<Version>, config: &Config, lacks_admin
         (
             version.is_none() && lacks_host_verification(config),
             "Before 3.9, Apache verifies the host names in members' certificates.\n\
-             To keep that check, add ssl.quorum.hostnameVerification=true.",
+             To have that check from the start, add ssl.quorum.hostnameVerification=true.",
         ),
         (
             has_admin && lacks_admin_port,

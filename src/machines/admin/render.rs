@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_state::mail::{QuotaReport, Report, Service, Sizes, TreeReport};
-use ringkeeper_wire::phrases::{CANNOT_DIAL, LOGIN_PROBLEM, NOT_IN_FORCE, SET_ASIDE};
+use ringkeeper_wire::phrases::{CANNOT_DIAL, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, SET_ASIDE};
 
 use super::Word;
 use super::lists::Detail;
@@ -139,6 +139,7 @@ fn server_status(word: Word, report: &Report) -> String {
     let undialable = replica.member.iter().flat_map(|member| &member.undialable_voters);
     text.extend(undialable.map(|(voter, address)| format!("{CANNOT_DIAL}{voter} at {address}\n")));
     text.extend(replica.host.certificate_problems.iter().map(|it| format!("Certificate problem: {it}\n")));
+    text.extend(replica.host.unnamed_members.iter().map(|it| format!("{NAMES_UNVERIFIED}{it}\n")));
     text.extend(super::logins::problems(&replica.host).map(|it| format!("{LOGIN_PROBLEM}{it}\n")));
     text.extend(replica.host.configuration_differences.first().map(|_| format!("{NOT_IN_FORCE}\n")));
     let set_aside = Vec::from_iter(replica.host.set_aside.iter().map(|it| it.name.escape_debug().to_string()));

@@ -9,18 +9,21 @@
 //!   the one exception.
 //! - The networks in `ringkeeper.peerAddresses` (or `any`), for members behind NAT and for unlisted observers.
 //!
+//! Only the last kind of address is enough by itself. Any other caller gets a lower [`Standing`].
+//!
 //! DNS records change, so a connection from an unknown address waits while a helper thread looks all names up again.
 //! Each name is looked up at most once a second. Outgoing connections use the same cached addresses.
 //!
 //! A server can also announce its hosts in a card. There, an entry with `ADDRESS_PREFIX` is the sender's current
 //! address and not a host.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 
 use ipnet::IpNet;
 use ringkeeper_machines::replica::PeerPort;
-use ringkeeper_wire::base::{Instant, PeerAddress};
+use ringkeeper_wire::base::{Instant, PeerAddress, ServerId};
+use ringkeeper_zab::Member;
 use ringkeeper_zab::card::ADDRESS_PREFIX;
 
 use super::resolve::{LookupFor, Resolver};
@@ -41,6 +44,21 @@ pub(crate) struct Allowlist {
     /// `None`: from everywhere.
     networks: Option<Vec<IpNet>>,
     waiting: VecDeque<Incoming>,
+    /// The ids of all servers that a list or a `reconfig` has named since the start.
+    ids: BTreeSet<ServerId>,
+    /// The servers that are named now.
+    servers: Vec<Member>,
+}
+
+/// What a caller may do without authenticating.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Standing {
+    /// Nothing.
+    Unknown,
+    /// It may vote, and replicate under the id of a listed server (`learner_ids.rs`).
+    ListedServer,
+    /// It may also replicate under another id.
+    AnyServer,
 }
 
 /// A host of the list of servers.
@@ -96,7 +114,13 @@ fn is_localhost(address: IpAddr) -> bool {
 
 impl Allowlist {
     pub(crate) fn new(allowed: Allowed) -> Allowlist {
-        let mut callers = Allowlist { members: BTreeMap::new(), networks: allowed.networks, waiting: VecDeque::new() };
+        let mut callers = Allowlist {
+            members: BTreeMap::new(),
+            networks: allowed.networks,
+            waiting: VecDeque::new(),
+            ids: BTreeSet::new(),
+            servers: Vec::new(),
+        };
         callers.admit(allowed.hosts);
         callers
     }
@@ -108,6 +132,34 @@ impl Allowlist {
             let addresses = host.parse().into_iter().collect();
             self.members.entry(host).or_insert(Host { addresses, ..Host::default() });
         }
+    }
+
+    /// Records the servers of a list. Like its hosts, the id of a removed server counts until the restart.
+    pub(crate) fn list(&mut self, servers: Vec<Member>) {
+        self.ids.extend(servers.iter().map(|it| it.id));
+        self.servers = servers;
+    }
+
+    pub(super) fn has_listed(&self, id: ServerId) -> bool {
+        self.ids.contains(&id)
+    }
+
+    /// The listed election ports, at their cached addresses.
+    pub(super) fn election_ports(&self) -> impl Iterator<Item = (ServerId, SocketAddr)> {
+        let ports = self.servers.iter().flat_map(|server| server.addresses.iter().map(|at| (server.id, at)));
+        ports.flat_map(|(id, at)| {
+            self.cached_addresses(&at.host).iter().map(move |ip| (id, (*ip, at.election_port).into()))
+        })
+    }
+
+    /// Whether `ringkeeper.peerAddresses` names any network.
+    pub(super) fn has_networks(&self) -> bool {
+        self.networks.as_ref().is_none_or(|networks| !networks.is_empty())
+    }
+
+    /// Whether `ringkeeper.peerAddresses` covers the address.
+    pub(super) fn is_in_networks(&self, address: IpAddr) -> bool {
+        self.networks.as_ref().is_none_or(|networks| networks.iter().any(|it| it.contains(&address.to_canonical())))
     }
 
     /// Allows `address` for the server with these hosts, which has proved it with the membership key. Any other host
@@ -132,11 +184,8 @@ impl Allowlist {
     }
 
     /// Whether `from` is allowed according to the cached addresses.
-    fn admits(&self, from: IpAddr) -> bool {
-        let Some(networks) = &self.networks else { return true };
-        self.hosts_at(from).next().is_some()
-            || networks.iter().any(|network| network.contains(&from.to_canonical()))
-            || self.is_own_loopback(from.to_canonical())
+    pub(super) fn admits(&self, from: IpAddr) -> bool {
+        self.is_in_networks(from) || self.hosts_at(from).next().is_some() || self.is_own_loopback(from.to_canonical())
     }
 
     /// Whether `from` is a loopback address that stands for this machine. Normally they all do. But an ensemble on one
@@ -167,6 +216,12 @@ impl Allowlist {
     pub(crate) fn names_of(&self, from: IpAddr) -> Vec<String> {
         let names: Vec<String> = self.hosts_at(from).cloned().collect();
         if names.is_empty() && self.networks.is_some() { self.members.keys().cloned().collect() } else { names }
+    }
+
+    /// All listed hosts, and their cached addresses.
+    pub(super) fn all_names(&self) -> Vec<String> {
+        let addresses = self.members.values().flat_map(|host| &host.addresses).map(IpAddr::to_string);
+        Vec::from_iter(BTreeSet::from_iter(self.members.keys().cloned().chain(addresses)))
     }
 
     /// The addresses that a listed name had at its last successful lookup.

@@ -19,6 +19,7 @@ use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::link::Conn;
+use super::local_users::is_local;
 use super::resolve::LookupFor;
 use super::transport::Transport;
 use super::{Link, LinkEvent, LinkState, Peers, TokenOwner, dialling, routes, token, warn_throttled};
@@ -304,7 +305,7 @@ impl Peers {
                 self.note_failure(id, error_text(error));
             }
             match winner {
-                Some(serial) if is_dns_settled => self.connected(id, serial, now.mono),
+                Some(serial) if is_dns_settled => self.connected(id, serial, now),
                 Some(_) => {}
                 None if failed.is_empty() => self.fail_if_exhausted(id),
                 None => self.start_next(id, poller, now.mono),
@@ -313,7 +314,7 @@ impl Peers {
     }
 
     /// Makes the attempt `serial` the link's connection, and closes the other attempts.
-    fn connected(&mut self, id: LinkId, serial: u32, now: Instant) {
+    fn connected(&mut self, id: LinkId, serial: u32, now: Now) {
         let Some(link) = self.links.get_mut(&id) else { return };
         let LinkState::Dialling(dial) = std::mem::replace(&mut link.state, LinkState::Lost) else {
             unreachable!("only a dial has attempts")
@@ -321,7 +322,7 @@ impl Peers {
         // From now on, a late DNS answer matters only for the winning address.
         link.unconfirmed_addresses
             .retain(|(_, at)| dial.attempts.iter().any(|(winner, _, to)| (*winner, to) == (serial, at)));
-        for (other, stream, _) in dial.attempts {
+        for (other, stream, to) in dial.attempts {
             if other != serial {
                 self.token_owners.remove(&other);
                 continue;
@@ -329,12 +330,28 @@ impl Peers {
             set_socket_options(&stream, self.keepalive);
             self.token_owners.insert(serial, TokenOwner::Link(id));
             if self.handshaker.as_ref().is_some_and(|handshaker| handshaker.dials_tls) {
-                let timeout_ms = dial.deadline.millis_since(now).max(1);
+                let timeout_ms = dial.deadline.millis_since(now.mono).max(1);
                 self.handshake_dialled(id, serial, stream, dial.hosts.clone(), timeout_ms);
+            } else if let Some(user) = self.stranger_at(stream.peer_addr().unwrap_or(to)) {
+                let why = format!("the port belongs to user {user}, who runs no member on this host");
+                warn_throttled(&mut self.refusal_throttle, now, "RK3001", || {
+                    format!(
+                        "closed the connection to {to}: {why}. If a member runs as that user now, restart this server"
+                    )
+                });
+                self.token_owners.remove(&serial);
+                self.note_failure(id, why);
+                self.fail_link(id);
             } else {
                 self.establish(id, serial, Transport::plain(stream));
             }
         }
+    }
+
+    /// The local user who listens at `at`, if that user may not act as a member. With SASL, the login decides.
+    fn stranger_at(&mut self, at: SocketAddr) -> Option<u32> {
+        let is_checked = self.guard.is_none() && !self.allowlist.is_in_networks(at.ip()) && is_local(at.ip());
+        self.local_users.as_mut().filter(|_| is_checked)?.stranger_at(at, &self.allowlist)
     }
 
     /// Opens the link. The replica will get `Connected`.

@@ -9,6 +9,7 @@ use ringkeeper_wire::base::Instant;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, sendmsg};
 
+use super::learner_ids::IdCheck;
 use super::transport::Transport;
 
 /// The output queue of a link. Small messages are joined, because one buffer is cheaper to send than many. Large
@@ -140,6 +141,8 @@ pub(super) struct Conn {
     pub is_socket_full: bool,
     /// Nothing can be sent any more; what the peer sent before is still worth reading.
     pub write_failed: bool,
+    /// `None`: the peer need not name a listed server, or has done so.
+    pub id_check: Option<IdCheck>,
 }
 
 impl Conn {
@@ -155,6 +158,7 @@ impl Conn {
             ended: true,
             is_socket_full: false,
             write_failed: false,
+            id_check: None,
         }
     }
 }

@@ -10,7 +10,9 @@
 //! ```
 //!
 //! `link.rs` has a link's output queue and `transport.rs` its TLS records. `routes.rs` chooses the source address of a
-//! dial, and `oracle.rs` reads the oracle of two voters. `trial.rs` tests whether a new handshake would work.
+//! dial, and `oracle.rs` reads the oracle of two voters. `trial.rs` tests whether a new handshake would work, and
+//! `host_names.rs` records whether it must verify host names. `local_users.rs` and `learner_ids.rs` narrow what an allowed
+//! address permits.
 //!
 //! Links share the clients' poller, which is edge triggered. A turn reads one chunk from every ready link, and sends
 //! each link's output with one call, so no member holds up another.
@@ -22,8 +24,11 @@
 
 mod allowlist;
 mod dial;
+pub(crate) mod host_names;
+mod learner_ids;
 mod link;
 mod listen;
+mod local_users;
 pub(crate) mod oracle;
 mod rebind;
 pub(crate) mod resolve;
@@ -47,6 +52,7 @@ use dial::Dial;
 use link::{Conn, Lingering, Output, Sent};
 pub use listen::PeerListen;
 pub(crate) use listen::{BindError, PeerPorts, RETRY_PAUSE_MS, Unbound, bind_all};
+pub(crate) use local_users::LocalUsers;
 use oracle::Oracle;
 pub(crate) use rebind::{RebindSetup, Rebinder, Rebound};
 use resolve::Resolver;
@@ -86,6 +92,8 @@ pub(crate) struct Peers {
     scratch: Box<[u8]>,
     resolver: Resolver,
     allowlist: Allowlist,
+    /// `None`: all users of this machine count as this server's own.
+    local_users: Option<LocalUsers>,
     /// `None`: no member speaks TLS here.
     handshaker: Option<TlsHandshaker>,
     /// The thread that writes the epoch files and the lists of servers.
@@ -227,6 +235,7 @@ impl Peers {
             scratch: vec![0; READ_BYTES].into_boxed_slice(),
             resolver,
             allowlist,
+            local_users: None,
             handshaker,
             epochs,
             oracle,
@@ -240,6 +249,10 @@ impl Peers {
             refusal_throttle: Throttle::new(3, WARNING_INTERVAL_MS),
             scratch_effects: Vec::new(),
         }
+    }
+
+    pub(crate) fn with_local_users(self, users: LocalUsers) -> Peers {
+        Peers { local_users: Some(users), ..self }
     }
 
     pub(crate) fn limit_output(&mut self, bytes_max: usize) {
@@ -342,10 +355,12 @@ impl Peers {
             PeerEffect::Close { link } => self.close(link, now),
             PeerEffect::WriteEpoch { file, epoch } => self.epochs.submit(Persist::Epoch(file, Epoch(epoch))),
             PeerEffect::WriteLists(lists) => self.write_lists(lists),
-            PeerEffect::Admit { hosts } => {
+            PeerEffect::Admit { servers } => {
+                let hosts = ringkeeper_zab::Member::hosts_of(&servers);
                 // These hosts may connect from now on. With Kerberos, also fetch tickets for them.
                 self.guard.iter().flat_map(|guard| &guard.tickets).for_each(|tickets| tickets.keep_for(&hosts));
                 self.allowlist.admit(hosts);
+                self.allowlist.list(servers);
             }
             PeerEffect::AskOracle => {
                 if let Some(oracle) = &self.oracle {
@@ -429,6 +444,7 @@ impl Peers {
         timed_out.into_iter().for_each(|id| self.time_out(id));
         self.report_refused(now.mono);
         self.expire_unauthenticated(now);
+        self.close_refused_learners(now.mono);
         due_for_attempt.into_iter().for_each(|id| self.start_next(id, poller, now.mono));
         let lingering: Vec<u32> = self.lingering.keys().copied().collect();
         for serial in lingering {

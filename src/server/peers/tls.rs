@@ -16,8 +16,9 @@ use ringkeeper_machines::replica::{Effects, PeerNews, PeerPort};
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{self, LinkId, Now, limits};
 
-use super::allowlist::Incoming;
+use super::allowlist::{Incoming, Standing};
 use super::dial::set_socket_options;
+use super::host_names::{self, HostNames};
 use super::transport::Transport;
 use super::{LinkEvent, LinkState, Peers, conn, resolve, warn_throttled};
 use crate::clients::keyring::Keyring;
@@ -31,6 +32,8 @@ use crate::executor::wake::Wake;
 #[derive(Clone)]
 pub struct PeerTlsSettings {
     pub keyring: Arc<Keyring>,
+    /// `None`: the settings alone decide whether host names are verified.
+    pub host_names: Option<Arc<HostNames>>,
     /// Whether outgoing connections use TLS (`sslQuorum`).
     pub dials_tls: bool,
     /// Whether incoming connections may be plaintext (`portUnification`).
@@ -42,10 +45,11 @@ pub struct PeerTlsSettings {
 /// The threads that run handshakes. Runs on the replication core.
 pub(crate) struct TlsHandshaker {
     pub dials_tls: bool,
+    verifies_by_default: bool,
     threads: Helper<HandshakeJob, HandshakeDone>,
-    /// Callers in a handshake: the address, whether it is in the allowlist, and a second handle of the socket for
+    /// Callers in a handshake: the address, its standing, and a second handle of the socket for
     /// aborting it.
-    incoming_handshakes: BTreeMap<LinkId, (IpAddr, bool, TcpStream)>,
+    incoming_handshakes: BTreeMap<LinkId, (IpAddr, Standing, TcpStream)>,
     /// Links that ended before the other member had sent any data, and when to report that to the replica.
     delayed_refusals: Vec<(LinkId, base::Instant)>,
     /// The buffer for decrypted bytes; kept for its capacity.
@@ -85,7 +89,7 @@ const NAMES_MAX: usize = 8;
 impl TlsHandshaker {
     /// See [`Helper::start`].
     pub(crate) fn start(settings: PeerTlsSettings, core: Arc<Wake>) -> io::Result<TlsHandshaker> {
-        let dials_tls = settings.dials_tls;
+        let (dials_tls, verifies_by_default) = (settings.dials_tls, settings.host_names.is_some());
         let threads = Helper::start("peer-greetings", core, move |jobs, results| {
             for job in jobs {
                 let HandshakeJob { link, at, port, .. } = job;
@@ -113,6 +117,7 @@ impl TlsHandshaker {
         })?;
         Ok(TlsHandshaker {
             dials_tls,
+            verifies_by_default,
             threads,
             incoming_handshakes: BTreeMap::new(),
             delayed_refusals: Vec::new(),
@@ -148,19 +153,24 @@ fn handshake(job: HandshakeJob, settings: &PeerTlsSettings) -> HandshakeResult {
     }?;
     let until = Instant::now() + Duration::from_millis(timeout_ms);
     exchange_records(&mut session, DeadlineStream { stream: &stream, until })?;
-    // `other` checks that the peer's certificate names its address or one of `hosts`, and returns the subject.
-    let mut subject = session.other(at.ip(), &hosts, clock::now().wall);
-    if subject.is_err() && port.is_some() {
+    let is_enforced = if port.is_some() { HostNames::is_enforced_for_callers } else { HostNames::is_enforced };
+    if settings.host_names.as_deref().is_some_and(is_enforced) {
+        session.verify_host_name(host_names::SETTING);
+    }
+    // `other` checks that the peer's certificate names its address or one of `hosts`.
+    let mut checked = session.other(at.ip(), &hosts, clock::now().wall);
+    if checked.is_err() && port.is_some() {
         // The server may not be listed yet. Accept a name in its certificate that resolves to its address.
         let resolves_to_peer =
             |name: &String| resolve::system(name).is_ok_and(|ips| ips.contains(&at.ip().to_canonical()));
         if let Some(name) =
             session.hosts().into_iter().filter(|name| !name.contains('*')).take(NAMES_MAX).find(resolves_to_peer)
         {
-            subject = session.other(at.ip(), &[name], clock::now().wall);
+            checked = session.other(at.ip(), &[name], clock::now().wall);
         }
     }
-    let has_certificate = subject?.is_some();
+    checked?;
+    let has_certificate = session.has_certificate();
     Ok(Some((Transport::secure(stream, session), has_certificate)))
 }
 
@@ -302,13 +312,18 @@ impl Peers {
         }
     }
 
-    /// Starts a caller's handshake, after which the replica learns of it. `is_allowed`: its address is in the
-    /// allowlist.
-    pub(super) fn handshake_accepted(&mut self, incoming: Incoming, is_allowed: bool, now: Now) {
+    /// Starts a caller's handshake, after which the replica learns of it.
+    pub(super) fn handshake_accepted(&mut self, incoming: Incoming, standing: Standing, now: Now) {
         let Incoming { stream, from, port, .. } = incoming;
         set_socket_options(&stream, self.keepalive);
-        let (link, hosts) = (self.next_link(), self.allowlist.names_of(from.ip()));
+        let link = self.next_link();
         let Some(handshaker) = &mut self.handshaker else { return };
+        // Test handshakes do not show from which address a member calls. So the default accepts the name of any member.
+        let hosts = if handshaker.verifies_by_default {
+            self.allowlist.all_names()
+        } else {
+            self.allowlist.names_of(from.ip())
+        };
         let handle = match stream.try_clone() {
             Ok(handle) => handle,
             Err(error) => {
@@ -318,15 +333,16 @@ impl Peers {
             }
         };
         // At the limit, abort another handshake of the same class (allowed or unknown address).
+        let is_same_class = |other| (other == Standing::Unknown) == (standing == Standing::Unknown);
         let others =
-            handshaker.incoming_handshakes.iter().filter(|(_, it)| it.1 == is_allowed).map(|(link, it)| (*link, it.0));
+            handshaker.incoming_handshakes.iter().filter(|(_, it)| is_same_class(it.1)).map(|(link, it)| (*link, it.0));
         if let Some((.., stream)) = ringkeeper_zab::link_to_evict(others, from.ip())
             .and_then(|evicted| handshaker.incoming_handshakes.remove(&evicted))
         {
             reset_on_close(&stream);
             let _ = stream.shutdown(Shutdown::Both);
         }
-        handshaker.incoming_handshakes.insert(link, (from.ip(), is_allowed, handle));
+        handshaker.incoming_handshakes.insert(link, (from.ip(), standing, handle));
         let timeout_ms = limits::PEER_HANDSHAKE_MS;
         handshaker.handshake(HandshakeJob { link, stream, at: from, port: Some(port), hosts, timeout_ms });
     }
@@ -347,14 +363,13 @@ impl Peers {
                 continue;
             };
             // A caller that is missing here was evicted to make room for another.
-            if let Some((_, is_allowed, _)) =
+            if let Some((_, standing, _)) =
                 self.handshaker.as_mut().and_then(|handshaker| handshaker.incoming_handshakes.remove(&link))
             {
                 match result {
                     Ok(Some((transport, has_certificate))) => {
-                        // A valid certificate counts as much as an allowed address. Other peers must still
-                        // authenticate.
-                        if self.accept_link(link, transport, (at, port), is_allowed || has_certificate, poller, now) {
+                        let standing = if has_certificate { Standing::AnyServer } else { standing };
+                        if self.accept_link(link, transport, (at, port), standing, poller, now) {
                             self.report(replica, PeerNews::Accepted { link, port, from: at }, poller, now, out);
                         }
                     }

@@ -9,9 +9,11 @@ use ringkeeper_wire::base::{LinkId, Now, limits};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
-use super::allowlist::{Incoming, Verdict};
+use super::allowlist::{Incoming, Standing, Verdict};
 use super::dial::set_socket_options;
+use super::learner_ids::IdCheck;
 use super::link::{Conn, Lingering, Sent};
+use super::local_users::is_local;
 use super::transport::Transport;
 use super::{Link, LinkEvent, LinkState, Listener, Peers, TokenOwner, conn, token, warn_throttled};
 use crate::clients::sockets::reset_on_close;
@@ -76,37 +78,53 @@ impl Peers {
         now: Now,
         out: &mut Effects,
     ) {
-        let (is_allowed, incoming) = match verdict {
-            Verdict::Admitted(incoming) => (true, incoming),
-            Verdict::Unknown(incoming) => (false, incoming),
+        let (standing, incoming) = match verdict {
+            Verdict::Admitted(incoming) => (self.standing_of(&incoming), incoming),
+            Verdict::Unknown(incoming) => (Standing::Unknown, incoming),
         };
         if self.handshaker.is_some() {
-            return self.handshake_accepted(incoming, is_allowed, now);
+            return self.handshake_accepted(incoming, standing, now);
         }
         let Incoming { stream, from, port, .. } = incoming;
         set_socket_options(&stream, self.keepalive);
         let (link, transport) = (self.next_link(), Transport::plain(stream));
-        if self.accept_link(link, transport, (from, port), is_allowed, poller, now) {
+        if self.accept_link(link, transport, (from, port), standing, poller, now) {
             self.report(replica, PeerNews::Accepted { link, port, from }, poller, now, out);
         }
     }
 
-    /// Creates the caller's link, and returns false if it is refused. Unless the caller `is_allowed`, it must
+    /// The standing of a caller from an allowed address.
+    fn standing_of(&mut self, incoming: &Incoming) -> Standing {
+        match &mut self.local_users {
+            _ if self.allowlist.is_in_networks(incoming.from.ip()) => Standing::AnyServer,
+            _ if !is_local(incoming.from.ip()) => Standing::ListedServer,
+            Some(users) => users.standing_of(incoming, &self.allowlist),
+            None => Standing::AnyServer,
+        }
+    }
+
+    /// Creates the caller's link, and returns false if it is refused. An unknown caller must
     /// authenticate first. Until then `report` hides the link's events from the replica.
     pub(super) fn accept_link(
         &mut self,
         link: LinkId,
         transport: Transport,
         origin: (SocketAddr, PeerPort),
-        is_allowed: bool,
+        standing: Standing,
         poller: &Poller,
         now: Now,
     ) -> bool {
-        if is_allowed {
-            self.admit(link, transport, origin.0, poller, now)
-        } else {
-            self.begin_authentication(link, transport, origin, poller, now)
+        if standing == Standing::Unknown {
+            return self.begin_authentication(link, transport, origin, poller, now);
         }
+        let is_admitted = self.admit(link, transport, origin.0, poller, now);
+        if standing == Standing::ListedServer
+            && origin.1 != PeerPort::Election
+            && let Some(conn) = conn(&mut self.links, link)
+        {
+            conn.id_check = Some(IdCheck::Pending(Box::default()));
+        }
+        is_admitted
     }
 
     /// The next id for an accepted link. These are odd; the replica gives even ones to its dials.

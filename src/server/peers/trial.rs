@@ -11,15 +11,25 @@ use ringkeeper_sys::clock;
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_zab::Member;
 
-use super::resolve;
 use super::tls::{DeadlineStream, next_record};
+use super::{host_names, resolve};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Describes which side rejects which certificate, and why. Returns `None` if the handshake succeeds or the peer does
-/// not answer. Blocks.
-pub(crate) fn rejection(context: &Context, me: ServerId, peer: &Member) -> Option<String> {
+/// The result of a test handshake.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Trial {
+    /// The handshake works, and the peer's certificate names its host.
+    Passed,
+    /// The handshake works only because host names are not verified. The text names the peer and its certificate.
+    Unnamed(String),
+    /// The text says which side rejects which certificate, and why.
+    Rejected(String),
+}
+
+/// `None`: the peer does not answer. `is_enforced`: host names are verified by default now. Blocks.
+pub(crate) fn run(context: &Context, me: ServerId, peer: &Member, is_enforced: bool) -> Option<Trial> {
     let (stream, ip) = peer.election_addresses().iter().find_map(|at| {
         let connect = |ip| Some((TcpStream::connect_timeout(&(ip, at.port).into(), CONNECT_TIMEOUT).ok()?, ip));
         resolve::system(&at.host).ok()?.into_iter().find_map(connect)
@@ -29,17 +39,25 @@ pub(crate) fn rejection(context: &Context, me: ServerId, peer: &Member) -> Optio
     let failure = open_and_close(&mut session, socket).err();
     let hosts = Vec::from_iter(peer.hosts().map(str::to_owned));
     // `Session::other` verifies that the peer's certificate names its address or one of its hosts.
-    let (wrong_name, peer) = (session.other(ip, &hosts, clock::now().wall).err(), peer.id);
+    let by_settings = session.other(ip, &hosts, clock::now().wall).err();
+    session.verify_host_name(host_names::SETTING);
+    let (by_default, peer) = (session.other(ip, &hosts, clock::now().wall).err(), peer.id);
+    let wrong_name = by_settings.or_else(|| by_default.clone().filter(|_| is_enforced));
     // `peer_certificate` holds a label of the certificate, and whether this server trusts it.
-    Some(match (peer_certificate.get(), failure, wrong_name) {
+    Some(Trial::Rejected(match (peer_certificate.get(), failure, wrong_name) {
         (Some((label, false)), Some(why), _) | (Some((label, _)), _, Some(why)) => {
             format!("server {me} rejects the certificate of server {peer} ({label}): {why}")
         }
         (Some(_), Some(why), _) => {
             format!("server {peer} rejects the certificate of server {me} ({}): {why}", context.label())
         }
-        (_, why, _) => format!("server {me} cannot complete a TLS handshake with server {peer}: {}", why?),
-    })
+        (_, Some(why), _) => format!("server {me} cannot complete a TLS handshake with server {peer}: {why}"),
+        (Some((label, _)), None, None) if by_default.is_some() => {
+            let hosts = hosts.join(" or ");
+            return Some(Trial::Unnamed(format!("the certificate of server {peer} ({label}) does not name {hosts}")));
+        }
+        (_, None, _) => return (session.is_open() && session.has_certificate()).then_some(Trial::Passed),
+    }))
 }
 
 /// Runs the handshake and reads until the peer closes. In TLS 1.3 the peer rejects a certificate only after this side

@@ -15,6 +15,7 @@ use ringkeeper_wire::base::{Instant, LinkId, Now, limits};
 use ringkeeper_zab::card::{self, Key, Shown};
 use ringkeeper_zab::link_to_evict;
 
+use super::local_users::is_local;
 use super::transport::Transport;
 use super::{Peers, conn, warn_throttled};
 use crate::clients::sockets::reset_on_close;
@@ -72,7 +73,7 @@ impl Peers {
         self.keys.as_ref().filter(|_| port == PeerPort::Election)?.stored_key
     }
 
-    /// Gives the replica the news, unless it concerns an unauthenticated link.
+    /// Gives the replica the news, unless it concerns an unauthenticated link or a refused learner.
     pub(super) fn deliver(
         &mut self,
         replica: &mut impl ReplicaMachine,
@@ -81,6 +82,7 @@ impl Peers {
         out: &mut Effects,
     ) {
         match news {
+            PeerNews::Bytes { link, bytes } if !self.passes_id_check(link, bytes, now) => {}
             _ if self.unauthenticated.is_empty() => replica.on_peer(news, now, out),
             PeerNews::Accepted { link, .. } if self.unauthenticated.contains_key(&link) => {}
             PeerNews::Bytes { link, bytes } if self.unauthenticated.contains_key(&link) => {
@@ -146,6 +148,7 @@ impl Peers {
         now: Now,
         out: &mut Effects,
     ) {
+        conn(&mut self.links, link).into_iter().for_each(|conn| conn.id_check = None);
         let Some(Unauthenticated { from, port, received, .. }) = self.unauthenticated.remove(&link) else { return };
         replica.on_peer(PeerNews::Accepted { link, port, from }, now, out);
         if !received.is_empty() {
@@ -180,8 +183,12 @@ impl Peers {
     fn log_refused(&mut self, from: SocketAddr, port: PeerPort, now: Now) {
         warn_throttled(&mut self.refusal_throttle, now, "RK3001", || {
             let from = from.ip().to_canonical();
+            let why = match is_local(from) && (self.allowlist.admits(from) || !from.is_loopback()) {
+                true => "it does not belong to a user who runs a member on this host",
+                false => "no member in this server's list has this address",
+            };
             format!(
-                "refused a connection from {from} to the port for {port}: no member in this server's list has this address, and \
+                "refused a connection from {from} to the port for {port}: {why}, and \
                  the peer has not authenticated. Add a new server with `ringkeeper member add` or a reconfig. For \
                  an existing member or an unlisted observer, add {from} to ringkeeper.peerAddresses"
             )

@@ -1,5 +1,6 @@
 //! Detects certificate problems that would break the next TLS handshake or restart, and adds them to the status
-//! reports. A thread periodically makes trial handshakes with the other members (`peers/trial.rs`).
+//! reports. A thread periodically makes trial handshakes with the other members (`peers/trial.rs`). The trials
+//! also decide when the default verification of host names begins (`peers/host_names.rs`).
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -7,10 +8,11 @@ use std::{io, thread};
 
 use ringkeeper_console::control::Machines;
 use ringkeeper_state::mail::{HostFacts, SurveyKind};
-use ringkeeper_zab::View;
+use ringkeeper_zab::{Member, View};
 
 use crate::clients::keyring::Keyring;
-use crate::peers::trial;
+use crate::peers::host_names::HostNames;
+use crate::peers::trial::{self, Trial};
 
 /// The minimum time between two rounds of trials, even if unauthenticated peers keep causing failed handshakes.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -20,8 +22,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Default)]
 pub(super) struct Certificates {
     keyrings: Vec<Arc<Keyring>>,
-    /// The problems that the last round of trials found.
-    rejections: Arc<Mutex<Vec<String>>>,
+    last_round: Arc<Mutex<Round>>,
+}
+
+/// What a round of trials has found.
+#[derive(Clone, Default)]
+struct Round {
+    rejections: Vec<String>,
+    /// The certificates that keep host name verification from beginning.
+    unnamed: Vec<String>,
+    /// There are other members, and each has passed.
+    have_all_passed: bool,
 }
 
 impl Certificates {
@@ -41,30 +52,46 @@ impl Certificates {
                 keyring.context().served.others.prefix()
             )
         });
-        facts.certificate_problems = stale.chain(self.rejections.lock().expect("no holder panics").clone()).collect();
+        let round = self.last_round.lock().expect("no holder panics").clone();
+        (facts.certificate_problems, facts.unnamed_members) = (stale.chain(round.rejections).collect(), round.unnamed);
         facts.gauges.push(("certificate_problems", facts.certificate_problems.len() as i64));
         HostFacts { first_expiring_certificate: Some(first), ..facts }
     }
 
     /// Starts the thread for trial handshakes. It runs until all clones of `self` are dropped.
-    pub(super) fn start_test_handshakes(&self, keyring: Arc<Keyring>, machines: Machines) -> io::Result<()> {
+    pub(super) fn start_test_handshakes(
+        &self,
+        keyring: Arc<Keyring>,
+        host_names: Option<Arc<HostNames>>,
+        machines: Machines,
+    ) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let (shared, mut known_problems, mut due) = (Arc::downgrade(&self.rejections), Vec::new(), Instant::now());
+        let (shared, mut known, mut due) = (Arc::downgrade(&self.last_round), Round::default(), Instant::now());
+        let mut pause = PAUSE_MIN;
         let run = move || {
             while let Some(shared) = shared.upgrade() {
                 thread::sleep(PAUSE_MIN);
                 // Try at once after a certificate change or a failed handshake, and for as long as a problem is known.
-                if keyring.take_test_request() || !known_problems.is_empty() {
+                if keyring.take_test_request() || !known.rejections.is_empty() {
                     due = Instant::now();
                 }
                 if Instant::now() >= due
-                    && let Some(problems) = runtime.block_on(test_all_members(&keyring, &machines))
+                    && let Some(round) = runtime.block_on(test_all_members(&keyring, host_names.as_deref(), &machines))
                 {
-                    for new in problems.iter().filter(|it| !known_problems.contains(*it)) {
+                    for new in round.rejections.iter().filter(|it| !known.rejections.contains(*it)) {
                         tracing::warn!(code = "RK1203", "the next TLS handshake would fail: {new}");
                     }
-                    shared.lock().expect("no holder panics").clone_from(&problems);
-                    (known_problems, due) = (problems, Instant::now() + PAUSE_MAX);
+                    for new in round.unnamed.iter().filter(|it| !known.unnamed.contains(*it)) {
+                        tracing::warn!(code = "RK1203", "members' host names are not verified yet: {new}");
+                    }
+                    match host_names.as_deref().filter(|it| !it.is_enforced()) {
+                        Some(host_names) if round.have_all_passed => host_names.enforce(),
+                        // Members that start together may not answer yet, so the first rounds come sooner.
+                        Some(_) => pause = PAUSE_MAX.min(pause * 3 / 2),
+                        None => pause = PAUSE_MAX,
+                    }
+                    shared.lock().expect("no holder panics").clone_from(&round);
+                    (known, due) = (round, Instant::now() + pause);
                 }
             }
         };
@@ -73,12 +100,24 @@ impl Certificates {
 }
 
 /// `None`: the current members are not known yet.
-async fn test_all_members(keyring: &Keyring, machines: &Machines) -> Option<Vec<String>> {
+async fn test_all_members(keyring: &Keyring, host_names: Option<&HostNames>, machines: &Machines) -> Option<Round> {
     let member = machines.replica(|replica, now, _| replica.report(SurveyKind::Host, now).member).await.ok()??;
     let (view, context) = (View::parse(&member.view).ok()?, keyring.context());
-    let peers = view.members.values().filter(|it| it.id != member.me && !it.has_wildcard());
-    let problems = peers.filter_map(|peer| trial::rejection(&context, member.me, peer));
+    let peers = view.members.values().filter(|it| it.id != member.me);
+    let is_enforced = host_names.is_some_and(HostNames::is_enforced);
+    let test = |peer: &Member| (!peer.has_wildcard()).then(|| trial::run(&context, member.me, peer, is_enforced))?;
+    let trials = Vec::from_iter(peers.map(test));
+    let have_all_passed = !trials.is_empty() && trials.iter().all(|it| *it == Some(Trial::Passed));
     // The text quotes a peer's certificate. Limit its length and replace control characters, so that it cannot forge
     // lines in `srvr` or the log.
-    Some(problems.map(|text| format!("{text:.1000}").replace(char::is_control, "?")).collect())
+    let cleaned = |text: String| format!("{text:.1000}").replace(char::is_control, "?");
+    let mut round = Round { have_all_passed, ..Round::default() };
+    for trial in trials.into_iter().flatten() {
+        match trial {
+            Trial::Rejected(text) => round.rejections.push(cleaned(text)),
+            Trial::Unnamed(text) if host_names.is_some() => round.unnamed.push(cleaned(text)),
+            Trial::Unnamed(_) | Trial::Passed => {}
+        }
+    }
+    Some(round)
 }

@@ -94,6 +94,7 @@ fn boot_and_serve(
         ..plain_setup(config, places(placement))
     };
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
+    let host_names = setup.peers.as_ref().and_then(|it| it.manners.as_ref()?.host_names.clone());
     let failed_logins = shard::FailedLogins::default();
     let mut gauges = gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned());
     gauges.extend(logins::client_gauges(config, &failed_logins));
@@ -124,7 +125,8 @@ fn boot_and_serve(
             audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string()))?;
             http::start(config, auth_rules(&config.auth), &machines, &list_words, &effective, &bounds)?;
             if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on)
-                && let Err(error) = boot_host.certificates.start_test_handshakes(keyring, machines.clone())
+                && let Err(error) =
+                    boot_host.certificates.start_test_handshakes(keyring, host_names.clone(), machines.clone())
             {
                 tracing::warn!(code = "RK1302", %error, "cannot start the thread that checks members' certificates");
             }

@@ -11,6 +11,7 @@ use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
 use super::serve::PeerSetup;
 use crate::clients::accept::TlsMode;
 use crate::clients::keyring::Keyring;
+use crate::peers::host_names::HostNames;
 use crate::peers::{Allowed, PeerPorts, PeerTlsSettings, RebindSetup};
 
 /// The settings of a member's replica; `None` for a standalone server.
@@ -103,6 +104,7 @@ pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<Peer
         listen: ports.of(&own),
         moving: Some(RebindSetup { zoo_cfg, had_wildcard, own, hosts: hosts.clone(), ports, client, tls_port }),
         callers: Allowed { hosts, networks: config.quorum.peer_networks.clone() },
+        servers: ensemble.members.values().map(member).collect(),
         bind_attempts: config.quorum.election_port_bind_retry,
         keepalive: config.quorum.tcp_keep_alive,
         oracle: config.quorum.oracle_path.clone(),
@@ -110,6 +112,8 @@ pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<Peer
         guard: config.quorum.guard.clone(),
         manners: keyring.map(|keyring| PeerTlsSettings {
             keyring,
+            host_names: (config.quorum.secure.default_verification.filter(|_| config.quorum.secure.is_on))
+                .map(|scope| Arc::new(HostNames::read(&config.journal.data_dir, scope))),
             dials_tls: config.quorum.secure.is_on,
             accepts_plain: config.quorum.secure.unified,
             detection_ms: u64::from(config.quorum.secure.detection_timeout_ms),

@@ -90,6 +90,8 @@ pub struct PeerSetup {
     pub keepalive: bool,
     /// From where members may connect.
     pub callers: Allowed,
+    /// The list of servers at the start.
+    pub servers: Vec<ringkeeper_zab::Member>,
     /// The file that says whether this one of two voters may go on without the other (`oraclePath`).
     pub oracle: Option<PathBuf>,
     /// The settings for SASL between members.
@@ -512,15 +514,18 @@ fn join_ensemble(
     let rebinder = setup.moving.clone().map(start).transpose()?;
     let oracle = setup.oracle.clone().map(|path| peers::oracle::start(path, wake.clone())).transpose()?;
     let handshaker = setup.manners.clone().map(|tls| TlsHandshaker::start(tls, wake.clone())).transpose()?;
+    let mut allowlist = Allowlist::new(setup.callers.clone());
+    allowlist.list(setup.servers.clone());
     let peers = Peers::new(
         peer_listeners,
         peers::resolve::start(wake.clone(), peers::resolve::system)?,
-        Allowlist::new(setup.callers.clone()),
+        allowlist,
         handshaker,
         epochs::start(dirs.snapshot_folder().to_path_buf(), wake.clone())?,
         oracle,
         setup.keepalive.into(),
     )
+    .with_local_users(peers::LocalUsers::read())
     .with_rebinder(rebinder)
     .with_sasl(setup.guard.as_ref().map(|settings| peers::SaslGuard::start(settings, tickets, wake)).transpose()?);
     Ok(Some((peers, stretches::add(bulk, dirs.clone(), wake.clone()))))

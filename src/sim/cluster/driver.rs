@@ -246,7 +246,7 @@ impl<M: Machine> Cluster<M> {
             PeerEffect::TellDrained { link } => self.request_drained_event(member, link),
             PeerEffect::Close { link } => self.close_peer(member, link),
             PeerEffect::WriteLists(lists) => self.write_lists(member, *lists)?,
-            PeerEffect::Admit { hosts } => self.admit(member, hosts),
+            PeerEffect::Admit { servers } => self.admit(member, ringkeeper_zab::Member::hosts_of(&servers)),
             PeerEffect::AskOracle => return Err("the simulator has no quorum oracle".into()),
             PeerEffect::WriteEpoch { file, epoch } => {
                 self.trace(|| format!("member {member}: writes {file:?} epoch {epoch}"));

@@ -193,6 +193,8 @@ pub struct HostFacts {
     pub version: String,
     /// Certificate problems that would break the next TLS handshake between members, or the next start. One line each.
     pub certificate_problems: Vec<String>,
+    /// The members whose certificates do not name their hosts, while that delays host name verification. One line each.
+    pub unnamed_members: Vec<String>,
     /// With TLS: the subject of the certificate that expires first, and its store.
     pub first_expiring_certificate: Option<String>,
     /// How the files on disk differ from the configuration in force. One sentence each, without values.

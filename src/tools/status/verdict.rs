@@ -11,7 +11,9 @@ use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_client::Error;
 use ringkeeper_client::roll::{Answer, Roll};
 use ringkeeper_wire::base::ServerId;
-use ringkeeper_wire::phrases::{ACCESS_RULES, LOGIN_PROBLEM, NOT_IN_FORCE, SET_ASIDE, SET_ASIDE_ADVICE};
+use ringkeeper_wire::phrases::{
+    ACCESS_RULES, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, SET_ASIDE, SET_ASIDE_ADVICE,
+};
 use serde::Serialize;
 
 use super::backups::Ages;
@@ -327,6 +329,11 @@ fn check_certificates(observed: &Observed, found: &mut Findings) {
     let next = "Restart no member until the key store or trust store is corrected. More: `ringkeeper help tls`";
     while let Some(problem) = problems.pop() {
         found.add(Level::Problem, None, problem, if problems.is_empty() { next } else { "" });
+    }
+    let lines = observed.servers.iter().flat_map(|it| it.srvr.text.lines());
+    for line in lines.filter(|it| it.starts_with(NAMES_UNVERIFIED)) {
+        let next = "Give that member a certificate for the host in its server.N line. More: `ringkeeper help tls`";
+        found.add(Level::Warning, None, line, next);
     }
 }
 

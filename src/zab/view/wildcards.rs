@@ -18,6 +18,10 @@ pub(super) fn is_local(host: &str) -> bool {
 }
 
 impl Member {
+    pub fn hosts_of(servers: &[Member]) -> Vec<String> {
+        servers.iter().flat_map(Member::hosts).map(str::to_owned).collect()
+    }
+
     pub fn hosts(&self) -> impl Iterator<Item = &str> {
         self.addresses.iter().map(|at| &*at.host)
     }

@@ -165,11 +165,12 @@ impl Guard {
             PeerEffect::AskOracle | PeerEffect::WriteEpoch { .. } | PeerEffect::WriteLists(_) => {
                 return out.push(effect);
             }
-            PeerEffect::Admit { hosts } => {
+            PeerEffect::Admit { servers } => {
+                let hosts = ringkeeper_zab::Member::hosts_of(servers);
                 // Kerberos principals of these hosts now count as members.
                 let listed = &mut self.settings.hosts;
                 listed.retain(|host| !hosts.contains(host));
-                listed.extend_from_slice(hosts);
+                listed.extend(hosts);
                 return out.push(effect);
             }
         };

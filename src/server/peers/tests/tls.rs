@@ -39,7 +39,7 @@ pub(super) fn member(settings: &Settings, stage: Stage) -> Member {
 fn detecting(settings: &Settings, stage: Stage, detection_ms: u64) -> Member {
     let keyring = Arc::new(Keyring::open(settings).unwrap_or_else(|why| panic!("{why}")));
     let (dials_tls, accepts_plain) = (stage != Stage::AcceptsTls, stage != Stage::TlsOnly);
-    let tls_settings = PeerTlsSettings { keyring, dials_tls, accepts_plain, detection_ms };
+    let tls_settings = PeerTlsSettings { keyring, host_names: None, dials_tls, accepts_plain, detection_ms };
     Member::with_tls(callers("127.0.0.1"), Some(TlsHandshaker::start(tls_settings, Wake::new().unwrap()).unwrap()))
 }
 

@@ -167,8 +167,7 @@ impl Membership {
         let views = self.views(settings);
         voting.set_views(&views, &self.guests, settings);
         let servers = views.iter().flat_map(|view| view.members.values()).chain(&self.guests);
-        let hosts = servers.flat_map(ringkeeper_zab::Member::hosts).map(str::to_owned).collect();
-        out.peer.push(PeerEffect::Admit { hosts });
+        out.peer.push(PeerEffect::Admit { servers: servers.cloned().collect() });
     }
 
     /// Updates `/zookeeper/config` on the shards after a list has become active without a transaction.

@@ -1,0 +1,76 @@
+"""Another user of the members' machine does not replicate, unless that user runs a member. Needs root."""
+
+import os
+import shutil
+from collections.abc import Callable
+
+import pytest
+from fixture import Ensemble, Server, servers, wait_for
+
+Make = Callable[..., Ensemble]
+NOBODY = 65534
+REFUSED = "does not belong to a user who runs a member", "who runs no member on this host"
+
+pytestmark = [pytest.mark.system, pytest.mark.skipif(os.geteuid() != 0, reason="only root can start a server as another user")]
+
+
+def launch_as(user: int, member: Server) -> None:
+    """On a disk of that user, which is empty at first."""
+    member.cluster.directory.chmod(0o755)
+    binary = member.cluster.directory / "ringkeeper"
+    if not binary.exists():
+        shutil.copy(servers.ringkeeper_binary(), binary)
+    member.data = member.directory / f"data-of-{user}"
+    member.write_configuration()
+    os.chown(member.data, user, user)
+    member.launch(words=[binary, "serve", member.cfg], user=user, group=user, extra_groups=[], cwd="/")
+
+
+def stays_out(stranger: Server, members: list[Server]) -> None:
+    wait_for("each member refuses", lambda: all(any(why in it.log.read_text() for why in REFUSED) for it in members), 60)
+    assert not stranger.serves()
+
+
+def without_the_observer(ensemble: Make, settings: str = "") -> Ensemble:
+    """Only the observer itself lists server 3."""
+    made = ensemble(2, observers=["ringkeeper"], settings=settings, start=False)
+    for member in made.members[:2]:
+        member.listed = made.members[:2]
+        member.launch()
+    made.wait_serving(made.members[:2])
+    return made
+
+
+def test_an_unlisted_observer_of_another_user_stays_out(ensemble: Make) -> None:
+    made = without_the_observer(ensemble)
+    launch_as(NOBODY, made[3])
+    stays_out(made[3], made.members[:2])
+
+
+def test_peer_addresses_admits_it(ensemble: Make) -> None:
+    made = without_the_observer(ensemble, "ringkeeper.peerAddresses=127.0.0.1\n")
+    launch_as(NOBODY, made[3])
+    wait_for("it serves", made[3].serves, 60)
+
+
+@pytest.mark.parametrize("sid", [1, 3], ids=["it is dialled", "it dials"])
+def test_another_user_does_not_inherit_the_place_of_a_stopped_member(ensemble: Make, sid: int) -> None:
+    made = ensemble()
+    member, data, others = made[sid], made[sid].data, [it for it in made.members if it.sid != sid]
+    member.stop()
+    made.wait_serving(others)
+    launch_as(NOBODY, member)
+    stays_out(member, others)
+    member.data = data
+    member.restart()
+
+
+def test_each_member_may_have_its_own_user(ensemble: Make) -> None:
+    made = ensemble(start=False)
+    for member in made.members:
+        launch_as(20_000 + member.sid, member)
+    made.wait_serving()
+    for member in made.members:
+        member.stop()
+        launch_as(20_000 + member.sid, member)
+        made.wait_serving()
