@@ -15,8 +15,8 @@ ANN = "2.5.29.17=URI:spiffe://example.org/ann"
 
 
 def issue(keys: Path, name: str, alternative_name: str) -> Path:
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/", "-keyout", f"{name}.key", "-out", f"{name}.crt",
-                    "-CA", "authority.pem", "-CAkey", "authority.key", "-addext", "basicConstraints=CA:FALSE",
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/", "-keyout", f"{name}.key",
+                    "-out", f"{name}.crt", "-CA", "authority.pem", "-CAkey", "authority.key", "-addext", "basicConstraints=CA:FALSE",
                     "-addext", f"subjectAltName=critical,{alternative_name}"], cwd=keys, check=True)
     (store := keys / f"{name}.pem").write_text((keys / f"{name}.key").read_text() + (keys / f"{name}.crt").read_text())
     return store
@@ -49,7 +49,7 @@ def test_alternative_names_tell_holders_apart(ensemble: Callable[..., Ensemble],
     assert "protected-value" in shell(ann, "get", "/secret")
     assert base64.b64encode(b"protected-value").decode() in over_http(ann)
     for other in bob, nameless:
-        assert "access denied" in shell(other, "get", "/secret", code=None)
+        assert "RK8006" in shell(other, "get", "/secret", code=None)
         assert over_http(other) in ("refused with 401", "refused with 403")
     audit = made[1].data / "zookeeper_audit.log"
     wait_for("the create is audited", lambda: any("operation=create" in it and ANN in it.partition("operation=")[0]

@@ -74,3 +74,19 @@ def test_each_member_may_have_its_own_user(ensemble: Make) -> None:
         member.stop()
         launch_as(20_000 + member.sid, member)
         made.wait_serving()
+
+
+def test_apache_may_run_as_another_user(ensemble: Make) -> None:
+    """Apache's server 1 hangs up right after it has asked to be dialled back."""
+    made = ensemble(["apache39", "ringkeeper", "ringkeeper"], start=False)
+    made.directory.chmod(0o755)
+    made[1].write_configuration()
+    os.chown(made[1].data, NOBODY, NOBODY)
+    for member in made.members[1:]:
+        member.launch()
+    for _ in "first start", "restart":
+        made[1].stop()
+        # The jars may be in root's home directory.
+        made[1].launch(before=["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--inh-caps=+dac_read_search",
+                               "--ambient-caps=+dac_read_search"])
+        made.wait_serving()
