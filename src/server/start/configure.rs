@@ -78,8 +78,7 @@ fn boot_and_serve(
     directory_state: &DirectoryState,
     audit_log: Option<&Arc<AuditLog>>,
 ) -> Result<(), ServeError> {
-    let shard_count = placement.shard_count() as u16;
-    let background = Background::enter(config, placement);
+    let (shard_count, background) = (placement.shard_count() as u16, Background::enter(config, placement));
     let secure = &config.client.secure;
     let clients_keys = secure.is_on().then(|| open_keyring(&secure.tls)).transpose()?;
     let members_keys = config.members_tls().map(open_keyring).transpose()?;
