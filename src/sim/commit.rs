@@ -188,20 +188,8 @@ impl Commits {
         if self.refused.contains(&(session, xid)) {
             return Err(violation!([76], "its client was told that the access rules refuse it"));
         }
-        if self.local_sessions && !self.model.session_ever_existed(session) {
-            if makes_ephemeral(txn) {
-                return Err(violation!([44], "a local session creates an ephemeral"));
-            }
-            // The client has moved to another member, which does not know this local session.
-            if matches!(txn, Txn::Error { code: SESSION_EXPIRED }) && self.reconnected_sessions.contains(&session) {
-                return Ok(());
-            }
-        } else if self.model.session(session).is_none() {
-            // A learner may forward a request before it knows that the session has ended. The leader refuses it.
-            if matches!(txn, Txn::Error { code: SESSION_EXPIRED }) {
-                return Ok(());
-            }
-            return Err(violation!([18], "its session does not exist"));
+        if self.is_refusal_for_lack_of_session(session, txn)? {
+            return Ok(());
         }
         if let Some(before) = self.write_zxids.insert((session, xid), header.zxid.0) {
             return Err(violation!([1], "the write was already committed at {before:#x}"));
@@ -235,6 +223,24 @@ impl Commits {
             Some(expected) if same_txn(&expected, txn) => Ok(()),
             Some(expected) if self.capacity.is_some_and(|it| it.may_refuse(&self.model, &expected, txn)) => Ok(()),
             expected => Err(violation!([1, 11, 12, 13], "{op:?} of {ids:?} should have become {expected:?}")),
+        }
+    }
+
+    /// Fails if a session that does not exist makes a write, or a local session makes an ephemeral.
+    fn is_refusal_for_lack_of_session(&self, session: i64, txn: &Txn<'_>) -> Result<bool, Failure> {
+        let is_refusal = matches!(txn, Txn::Error { code: SESSION_EXPIRED });
+        if self.local_sessions && !self.model.session_ever_existed(session) {
+            if makes_ephemeral(txn) {
+                return Err(violation!([44], "a local session creates an ephemeral"));
+            }
+            // The client has moved to another member, which does not know this local session.
+            return Ok(is_refusal && self.reconnected_sessions.contains(&session));
+        }
+        match self.model.session(session) {
+            Some(_) => Ok(false),
+            // A learner may forward a request before it knows that the session has ended. The leader refuses it.
+            None if is_refusal => Ok(true),
+            None => Err(violation!([18], "its session does not exist")),
         }
     }
 

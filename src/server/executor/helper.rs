@@ -11,7 +11,7 @@ use super::sync::{Arc, Condvar, Mutex, MutexGuard};
 use super::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after the requests that it has got.
-pub(crate) struct Helper<Request, Reply> {
+pub struct Helper<Request, Reply> {
     requests: mpsc::Sender<Request>,
     replies: Arc<News<Reply>>,
 }
@@ -21,7 +21,7 @@ impl<Request: Send + 'static, Reply: Send + 'static> Helper<Request, Reply> {
     /// because the new thread inherits the caller's CPUs.
     ///
     /// Errors: the thread could not be started.
-    pub(crate) fn start(
+    pub fn start(
         name: &str,
         executor: Arc<Wake>,
         work: impl FnOnce(mpsc::Receiver<Request>, Arc<News<Reply>>) + Send + 'static,
@@ -33,17 +33,17 @@ impl<Request: Send + 'static, Reply: Send + 'static> Helper<Request, Reply> {
         Ok(Helper { requests, replies })
     }
 
-    pub(crate) fn submit(&self, request: Request) {
+    pub fn submit(&self, request: Request) {
         // The thread lives as long as this sender.
         let _ = self.requests.send(request);
     }
 
-    pub(crate) fn has_news(&self) -> bool {
+    pub fn has_news(&self) -> bool {
         self.replies.has_pending()
     }
 
     /// All news, oldest first.
-    pub(crate) fn take_news(&self) -> Vec<Reply> {
+    pub fn take_news(&self) -> Vec<Reply> {
         let mut news = Vec::new();
         self.replies.take(&mut news);
         news
@@ -51,7 +51,7 @@ impl<Request: Send + 'static, Reply: Send + 'static> Helper<Request, Reply> {
 }
 
 /// Results for an executor: a list behind a lock, and a flag that shows without the lock whether the list is empty.
-pub(crate) struct News<T> {
+pub struct News<T> {
     list: Mutex<Vec<T>>,
     is_nonempty: AtomicBool,
     executor: Arc<Wake>,
@@ -59,11 +59,11 @@ pub(crate) struct News<T> {
 
 impl<T> News<T> {
     /// `executor` is woken when there is news.
-    pub(crate) fn new(executor: Arc<Wake>) -> News<T> {
+    pub fn new(executor: Arc<Wake>) -> News<T> {
         News { list: Mutex::new(Vec::new()), is_nonempty: AtomicBool::new(false), executor }
     }
 
-    pub(crate) fn send(&self, news: impl IntoIterator<Item = T>) {
+    pub fn send(&self, news: impl IntoIterator<Item = T>) {
         // A poisoned lock means a thread died while it appended; the process is aborting anyway.
         let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
         list.extend(news);
@@ -73,12 +73,12 @@ impl<T> News<T> {
     }
 
     /// Whether there is news.
-    pub(crate) fn has_pending(&self) -> bool {
+    pub fn has_pending(&self) -> bool {
         self.is_nonempty.load(Acquire)
     }
 
     /// Moves all news to the end of `out`, oldest first.
-    pub(crate) fn take(&self, out: &mut Vec<T>) {
+    pub fn take(&self, out: &mut Vec<T>) {
         if self.has_pending() {
             let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
             self.is_nonempty.store(false, Release);
@@ -88,7 +88,7 @@ impl<T> News<T> {
 }
 
 /// Work for a thread, which blocks until there is some.
-pub(crate) struct Queue<T> {
+pub struct Queue<T> {
     state: Mutex<QueueState<T>>,
     /// Notified when `state` has changed.
     changed: Condvar,
@@ -106,19 +106,19 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    pub(crate) fn push(&self, item: T) {
+    pub fn push(&self, item: T) {
         self.lock().items.push_back(item);
         self.changed.notify_one();
     }
 
     /// Ends the queue: no items will follow. The thread still gets those that are in it.
-    pub(crate) fn end(&self) {
+    pub fn end(&self) {
         self.lock().ended = true;
         self.changed.notify_one();
     }
 
     /// Waits for the oldest item and returns it; `None` after the end.
-    pub(crate) fn next(&self) -> Option<T> {
+    pub fn next(&self) -> Option<T> {
         let mut state = self.lock();
         loop {
             if let Some(item) = state.items.pop_front() {

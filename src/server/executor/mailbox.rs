@@ -30,7 +30,7 @@ use super::wake::Wake;
 
 /// The number of queued znode changes that wakes a shard. It applies them before its next read, at about half a
 /// microsecond each.
-pub(crate) const QUIET_WORK_MAX: usize = 32;
+pub const QUIET_WORK_MAX: usize = 32;
 
 struct Shared<T> {
     state: Mutex<Mail<T>>,
@@ -147,14 +147,14 @@ impl<T> Outbox<T> {
 }
 
 /// As [`Outbox::push`], for a message for which [`send_together`] need not wake the receiver.
-pub(crate) fn push_quiet<T>(outbox: &mut Outbox<T>, message: T, change_count: usize) {
+pub fn push_quiet<T>(outbox: &mut Outbox<T>, message: T, change_count: usize) {
     outbox.push(message);
     outbox.quiet.message_count += 1;
     outbox.quiet.change_count += change_count;
 }
 
 /// Sets whether quiet messages wake this receiver. The receiver must look for mail once more before it sleeps.
-pub(crate) fn set_attentive<T>(inbox: &mut Inbox<T>, wakes_on_quiet: bool) {
+pub fn set_attentive<T>(inbox: &mut Inbox<T>, wakes_on_quiet: bool) {
     if std::mem::replace(&mut inbox.wakes_on_quiet, wakes_on_quiet) != wakes_on_quiet {
         inbox.shared.lock().wakes_on_quiet = wakes_on_quiet;
     }
@@ -165,7 +165,7 @@ pub(crate) fn set_attentive<T>(inbox: &mut Inbox<T>, wakes_on_quiet: bool) {
 ///
 /// All mailboxes are locked meanwhile. So when one receiver has its message, the mailboxes of the others show theirs
 /// ([`Inbox::has_mail`]). `tests/components/loom` checks this in every order of threads.
-pub(crate) fn send_together<'a, T: 'a>(outboxes: impl Iterator<Item = &'a mut Outbox<T>>) -> usize {
+pub fn send_together<'a, T: 'a>(outboxes: impl Iterator<Item = &'a mut Outbox<T>>) -> usize {
     let mut locked: Vec<_> = outboxes
         .filter(|outbox| !outbox.batch.is_empty())
         .map(|Outbox { shared, batch, blocked, quiet }| (&**shared, shared.lock(), batch, blocked, quiet))
@@ -233,12 +233,12 @@ impl<T> Inbox<T> {
 }
 
 /// For how many batches the receiver was woken since the last call, and the sum of their waits.
-pub(crate) fn take_waits<T>(inbox: &mut Inbox<T>) -> (u64, Duration) {
+pub fn take_waits<T>(inbox: &mut Inbox<T>) -> (u64, Duration) {
     std::mem::take(&mut inbox.waits)
 }
 
 /// How messages reach another state machine.
-pub(crate) enum Route<T> {
+pub enum Route<T> {
     /// The receiver is on this executor.
     Local,
     Remote(Outbox<T>),
@@ -246,7 +246,7 @@ pub(crate) enum Route<T> {
 
 impl<T> Route<T> {
     /// Whether all mail has been delivered. If not, tries once more.
-    pub(crate) fn has_room(&mut self) -> bool {
+    pub fn has_room(&mut self) -> bool {
         match self {
             Route::Local => true,
             Route::Remote(outbox) => {

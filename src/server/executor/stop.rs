@@ -19,7 +19,7 @@ use super::wake::Wake;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
-pub(crate) enum Phase {
+pub enum Phase {
     /// No client is served yet.
     Starting,
     Running,
@@ -34,7 +34,7 @@ pub(crate) enum Phase {
 }
 
 /// Shared by all executors and the thread that waits for signals.
-pub(crate) struct Stop {
+pub struct Stop {
     phase: AtomicU8,
     /// The shards that may still send requests to the replica.
     active_shards: AtomicUsize,
@@ -46,7 +46,7 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    pub(crate) fn new(wakes: Vec<Arc<Wake>>, shards: usize) -> io::Result<Arc<Stop>> {
+    pub fn new(wakes: Vec<Arc<Wake>>, shards: usize) -> io::Result<Arc<Stop>> {
         Ok(Arc::new(Stop {
             phase: AtomicU8::new(Phase::Starting as u8),
             active_shards: AtomicUsize::new(shards),
@@ -57,7 +57,7 @@ impl Stop {
         }))
     }
 
-    pub(crate) fn phase(&self) -> Phase {
+    pub fn phase(&self) -> Phase {
         match self.phase.load(SeqCst) {
             0 => Phase::Starting,
             1 => Phase::Running,
@@ -69,58 +69,58 @@ impl Stop {
     }
 
     /// Moves forward to `phase`, never back, and wakes all executors.
-    pub(crate) fn enter(&self, phase: Phase) {
+    pub fn enter(&self, phase: Phase) {
         self.phase.fetch_max(phase as u8, SeqCst);
         self.wakes.iter().for_each(|wake| wake.wake());
     }
 
     /// Clients are served from now on, unless the server is already stopping.
-    pub(crate) fn serve(&self) {
+    pub fn serve(&self) {
         self.enter(Phase::Running);
         self.bell.ring();
     }
 
     /// The server cannot go on. If there are several reasons, the first one is reported.
-    pub(crate) fn halt(&self, halt_reason: String) {
+    pub fn halt(&self, halt_reason: String) {
         self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(halt_reason);
         self.enter(Phase::Halted);
         self.bell.ring();
     }
 
     /// Like [`Stop::halt`], for a root cause. It replaces any earlier reason.
-    pub(crate) fn halt_for_cause(&self, halt_reason: String) {
+    pub fn halt_for_cause(&self, halt_reason: String) {
         *self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner) = Some(halt_reason.clone());
         self.halt(halt_reason);
     }
 
-    pub(crate) fn why(&self) -> Option<String> {
+    pub fn why(&self) -> Option<String> {
         self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// A shard has read its last byte and sent its last mail.
-    pub(crate) fn shard_is_quiet(&self) {
+    pub fn shard_is_quiet(&self) {
         self.active_shards.fetch_sub(1, SeqCst);
         self.wakes.iter().for_each(|wake| wake.wake());
     }
 
-    pub(crate) fn all_quiet(&self) -> bool {
+    pub fn all_quiet(&self) -> bool {
         self.active_shards.load(SeqCst) == 0
     }
 
     /// An executor's loop has ended.
-    pub(crate) fn executor_ended(&self) {
+    pub fn executor_ended(&self) {
         if self.running_executors.fetch_sub(1, SeqCst) == 1 {
             self.bell.ring();
         }
     }
 
     /// Whether the server has ended.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.phase() == Phase::Halted || self.running_executors.load(SeqCst) == 0
     }
 
     /// Silences the bell until the next ring.
-    pub(crate) fn clear_bell(&self) {
+    pub fn clear_bell(&self) {
         self.bell.clear();
     }
 }

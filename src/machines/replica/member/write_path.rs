@@ -316,8 +316,31 @@ impl FollowHandler<'_> {
             cx.core.telemetry.note_digest(zxid, cx.core.tree.digest());
         }
 
-        // What the transaction changes beside the tree: sessions, and the list of servers.
-        let mut upgraded = None;
+        let upgraded = self.apply_beside_tree(header, txn, &mut answer, cx);
+        cx.core.release_queue.push(Entry { zxid, changes, answer });
+
+        drop(decoded); // It borrows `record`, which is logged now.
+        let record = without_digest.map_or(record, Bytes::from);
+        cx.core.zxids.proposed = zxid;
+        cx.core.tree.checkpoint(zxid);
+        if self.ensemble.settings.writes_journal() && !matches!(cx.core.storage.lineage, LineageState::Unwritten) {
+            cx.core.log_record(zxid, &record, cx.now);
+        }
+        self.learner_sync.on_logged(zxid, record);
+        Ok(upgraded)
+    }
+
+    /// Applies what a transaction changes beside the tree: sessions, and the list of servers. Returns the local session
+    /// that it makes global, if any.
+    #[inline]
+    fn apply_beside_tree(
+        &mut self,
+        header: &txn::TxnHeader,
+        txn: &Txn<'_>,
+        answer: &mut Option<Answer>,
+        cx: &mut Context<'_>,
+    ) -> Option<SessionId> {
+        let (zxid, mut upgraded) = (header.zxid, None);
         match *txn {
             // Rule T1: a reconnection has raised the session's timeout.
             Txn::CreateSession { timeout_ms }
@@ -333,12 +356,12 @@ impl FollowHandler<'_> {
             // A client that has closed its session is answered. One whose session has expired is disconnected.
             Txn::CloseSession { .. } => {
                 let hang_up = self.on_session_closed(header, cx.core);
-                answer = answer.or(hang_up);
+                *answer = answer.take().or(hang_up);
             }
             Txn::Reconfig { .. } => self.ensemble.on_view_logged(Some(self.following), cx),
             // Rule O2: the leader logs each reconnection of a session, in the form of this error.
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
-                answer = self.on_session_moved(header, cx.core).or(answer);
+                *answer = self.on_session_moved(header, cx.core).or(answer.take());
             }
             // Rule V4: the leader has evicted the session.
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionExpired.code() => {
@@ -348,17 +371,7 @@ impl FollowHandler<'_> {
             Txn::Error { .. } if header.cxid.0 == 0 => _ = self.following.take_session_requester(header.session),
             _ => {}
         }
-        cx.core.release_queue.push(Entry { zxid, changes, answer });
-
-        drop(decoded); // It borrows `record`, which is logged now.
-        let record = without_digest.map_or(record, Bytes::from);
-        cx.core.zxids.proposed = zxid;
-        cx.core.tree.checkpoint(zxid);
-        if self.ensemble.settings.writes_journal() && !matches!(cx.core.storage.lineage, LineageState::Unwritten) {
-            cx.core.log_record(zxid, &record, cx.now);
-        }
-        self.learner_sync.on_logged(zxid, record);
-        Ok(upgraded)
+        upgraded
     }
 }
 

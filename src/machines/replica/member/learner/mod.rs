@@ -43,6 +43,35 @@ use super::role::{Role, RoleExit};
 use super::writers;
 use crate::replica::EpochFile;
 
+impl FollowHandler<'_> {
+    fn on_diff(&mut self, cx: &mut Context<'_>) {
+        tracing::info!(mode = "Diff", after = %cx.core.zxids.proposed, "synchronizing");
+        self.following.continue_from(cx.core.zxids.proposed);
+        self.following.on_committed_by_leader(cx.core.zxids.proposed);
+    }
+
+    fn on_trunc_packet(&mut self, to: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        self.check_truncation(to, cx)?;
+        self.following.on_committed_by_leader(to);
+        self.on_truncate(to, cx);
+        Ok(())
+    }
+
+    fn on_snap_packet(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        self.check_leaders_zxid(zxid, cx)?;
+        self.following.on_committed_by_leader(zxid);
+        self.following.sync.await_snapshot(zxid, cx.core);
+        Ok(())
+    }
+
+    fn on_new_leader(&mut self, config: &[u8], cx: &mut Context<'_>) {
+        // Mark this member's record of touches as incomplete, until the new leader has sent its own record.
+        self.clients.leases.touches.on_joining();
+        self.ensemble.on_leaders_server_list(&String::from_utf8_lossy(config), cx);
+        self.following.sync.on_new_leader(&mut self.following.learner, cx);
+    }
+}
+
 impl Member {
     /// Starts to follow or observe `leader`.
     pub(super) fn follow(&mut self, leader: ServerId, choice: LeaderChoice, cx: &mut Context<'_>) {
@@ -98,16 +127,8 @@ impl Member {
 
             // Discovery and synchronization.
             LearnerEffect::Promise { epoch } => self.accept_epoch(Epoch(epoch), cx),
-            LearnerEffect::Diff => {
-                tracing::info!(mode = "Diff", after = %cx.core.zxids.proposed, "synchronizing");
-                following.continue_from(cx.core.zxids.proposed);
-                following.on_committed_by_leader(cx.core.zxids.proposed);
-            }
-            LearnerEffect::Truncate { to } => {
-                handler.check_truncation(to, cx)?;
-                handler.following.on_committed_by_leader(to);
-                handler.on_truncate(to, cx);
-            }
+            LearnerEffect::Diff => handler.on_diff(cx),
+            LearnerEffect::Truncate { to } => handler.on_trunc_packet(to, cx)?,
             // During a rejoin, the same leader repeats proposals that this follower has logged already.
             LearnerEffect::Proposal { zxid, record } if handler.following.rejoin.is_some() => {
                 handler.on_repeated_proposal(zxid, record, cx)
@@ -116,11 +137,7 @@ impl Member {
             LearnerEffect::Settle { .. } | LearnerEffect::Inform { .. } if handler.following.rejoin.is_some() => {
                 return Err(RoleExit::dropping_clients("the leader lacks proposals of its own epoch"));
             }
-            LearnerEffect::Snapshot { zxid } => {
-                handler.check_leaders_zxid(zxid, cx)?;
-                following.on_committed_by_leader(zxid);
-                following.sync.await_snapshot(zxid, cx.core);
-            }
+            LearnerEffect::Snapshot { zxid } => handler.on_snap_packet(zxid, cx)?,
             LearnerEffect::Stream { bytes } => handler.on_snapshot_bytes(
                 &bytes,
                 self.data.epochs.current(),
@@ -128,13 +145,7 @@ impl Member {
                 &mut self.diagnostics,
                 cx,
             )?,
-            // NEWLEADER.
-            LearnerEffect::Settle { config } => {
-                // Mark this member's record of touches as incomplete, until the new leader has sent its own record.
-                clients.leases.touches.on_joining();
-                ensemble.on_leaders_server_list(&String::from_utf8_lossy(&config), cx);
-                following.sync.on_new_leader(&mut following.learner, cx);
-            }
+            LearnerEffect::Settle { config } => handler.on_new_leader(&config, cx),
             LearnerEffect::Adopt { epoch } => handler.adopt_epoch(Epoch(epoch), &mut self.data.epochs, cx),
             LearnerEffect::Live { epoch } => {
                 handler.on_up_to_date(Epoch(epoch), cx);

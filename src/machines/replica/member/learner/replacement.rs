@@ -110,31 +110,25 @@ impl Member {
                         handler.truncate_journal(cx);
                     }
                 }
-                Err(why) => {
-                    // TRUNC must reach exactly the leader's zxid. Otherwise a snapshot is needed
-                    // (`zab/quorum.md`, section 25, rows T-9 and D-11).
-                    tracing::error!(
-                        code = "RK3203",
-                        %why,
-                        "cannot truncate the journal at the leader's zxid; requesting a snapshot"
-                    );
-                    // Treat memory as different from the disk, so that the state is reloaded before the next role.
-                    cx.core.storage.lineage = LineageState::Unwritten;
-                    // The disk is unchanged, so this server keeps its vote. It returns to the same leader without an
-                    // election, because that leader may need it for a quorum.
-                    if let Role::Following(_) = self.role {
-                        self.ensemble.connector.ask_for_snapshot();
-                        self.ensemble.voting.reappoint_leader();
-                    }
-                    self.leave_role(
-                        RoleExit::dropping_clients(
-                            "the leader sent TRUNC to a zxid that is not in this server's journal",
-                        ),
-                        cx,
-                    );
-                }
+                Err(why) => self.on_truncation_failed(&why.to_string(), cx),
             },
         }
+    }
+
+    /// TRUNC must reach exactly the leader's zxid. Otherwise a snapshot is needed (`zab/quorum.md`, section 25, rows
+    /// T-9 and D-11).
+    fn on_truncation_failed(&mut self, why: &str, cx: &mut Context<'_>) {
+        tracing::error!(code = "RK3203", %why, "cannot truncate the journal at the leader's zxid; requesting a snapshot");
+        // Treat memory as different from the disk, so that the state is reloaded before the next role.
+        cx.core.storage.lineage = LineageState::Unwritten;
+        // The disk is unchanged, so this server keeps its vote. It returns to the same leader without an election,
+        // because that leader may need it for a quorum.
+        if let Role::Following(_) = self.role {
+            self.ensemble.connector.ask_for_snapshot();
+            self.ensemble.voting.reappoint_leader();
+        }
+        let why = "the leader sent TRUNC to a zxid that is not in this server's journal";
+        self.leave_role(RoleExit::dropping_clients(why), cx);
     }
 
     fn on_state_replaced(&mut self, cx: &mut Context<'_>) {
