@@ -5,7 +5,6 @@ The times that are asserted are lower bounds, which a busy machine cannot break.
 
 import contextlib
 import json
-import signal
 import threading
 import time
 import urllib.error
@@ -160,7 +159,7 @@ def test_an_interrupted_restore_changes_nothing(size: int, tmp_path: Path) -> No
         command = desk.spawn("backup", "restore", tmp_path / "backup", "--yes")
         holder.link.settimeout(60)
         assert holder.link.recv(1) == b"", "the wait begins by disconnecting the holder"
-        command.send_signal(signal.SIGINT)
+        command.terminate()
         command.communicate()
         holder.connect(leader.address)
         assert holder.exists("/lock")

@@ -210,7 +210,7 @@ pub(super) async fn restore(
     let permit = control.acquire_permit(request, &control.restores, Counter::RestoreRateLimitedCount).await?;
     let (caller, started_at) = (Caller::of(request).address, Instant::now());
     tracing::info!(%caller, "the restore command started");
-    let restored = replace_all_data(body, permit, end_at, control).await;
+    let restored = replace_all_data(body, permit, end_at, Caller::of(request), control).await;
     match &restored {
         Ok(_) => {
             let took_ms = started_at.elapsed().as_millis() as u64;
@@ -229,7 +229,13 @@ pub(super) async fn restore(
 /// New zxids must be higher than any that clients have seen. If this ensemble made the backup and is not behind it, it
 /// can simply continue above its own last zxid. Otherwise it cannot know which zxids were issued after the backup. It
 /// then jumps to an epoch computed from the clock (`restored_epoch`), which rises by one each second.
-async fn replace_all_data(body: Body, permit: Permit, end_at: EndAt, control: &Control) -> Result<Zxid, CodedFailure> {
+async fn replace_all_data(
+    body: Body,
+    permit: Permit,
+    end_at: EndAt,
+    caller: &Caller,
+    control: &Control,
+) -> Result<Zxid, CodedFailure> {
     let (rules, limits) =
         control.machines.replica(|replica, _, _| (replica.tree().rules(), replica.restore_limits())).await?;
     let upload = Upload { body, chunk: Bytes::new(), idle_timeout: control.idle_timeout(), runtime: Handle::current() };
@@ -264,29 +270,31 @@ async fn replace_all_data(body: Body, permit: Permit, end_at: EndAt, control: &C
         let epoch = restored_epoch(state.zxid, ringkeeper_sys::clock::now().wall).0 - 2 * i64::from(is_member);
         state.zxid = state.zxid.max(Zxid::begin_of(epoch).next());
     }
-    let zxid = hand_to_replica(state, permit, end_at, control.clone()).await?;
+    let zxid = hand_to_replica(state, permit, end_at, caller, control.clone()).await?;
     Ok(newer_backup_zxid.filter(|_| !is_member).unwrap_or(zxid))
 }
 
 /// Starts the restore, and waits for its outcome.
 ///
-/// This future is dropped when the caller disconnects. A restore that still waits for sessions to expire is then
-/// cancelled: the operator sees the old data, and must not lose it a session timeout later.
+/// If the caller disconnects, a restore that still waits for sessions to expire is cancelled. The operator then sees the
+/// old data, and must not lose it a session timeout later.
 async fn hand_to_replica(
     state: State,
     mut permit: Permit,
     end_at: EndAt,
+    caller: &Caller,
     control: Control,
 ) -> Result<Zxid, CodedFailure> {
+    // It is also dropped with this future, when the port evicts the connection.
     let connected = Arc::new(());
-    let caller = Arc::downgrade(&connected);
+    let connection = Arc::downgrade(&connected);
     let poll = move |replica: &mut Replica| {
-        if caller.strong_count() == 0 {
+        if connection.strong_count() == 0 {
             replica.cancel_restore();
         }
         replica.restore_outcome()
     };
-    let task = tokio::spawn(async move {
+    let mut task = tokio::spawn(async move {
         control
             .machines
             .replica(move |replica, _, out| replica.restore(state, end_at, out))
@@ -301,7 +309,14 @@ async fn hand_to_replica(
             failure.with_code(code)
         })
     });
-    task.await.expect("a panic ends the process")
+    let outcome = tokio::select! {
+        outcome = &mut task => outcome,
+        () = caller.closed() => {
+            drop(connected);
+            task.await
+        }
+    };
+    outcome.expect("a panic ends the process")
 }
 
 /// Waits until the disk has space for a backup of this size, purging old files if necessary.

@@ -60,11 +60,20 @@ pub struct Caller {
     pub is_tls: bool,
     /// The subject of the caller's verified client certificate.
     pub certificate: Option<String>,
+    socket: Weak<Mutex<TcpStream>>,
 }
 
 impl Caller {
     pub fn of(request: &Parts) -> &Caller {
         request.extensions.get().expect("the edge adds it to every request")
+    }
+
+    /// Waits until the caller has closed its side of the connection. That does not cancel a handler, because `nc` does
+    /// it and still waits for the answer.
+    pub(super) async fn closed(&self) {
+        while self.socket.upgrade().is_some_and(|socket| !has_ended(&*locked(&socket))) {
+            sleep(Duration::from_millis(20)).await;
+        }
     }
 }
 
@@ -210,6 +219,7 @@ async fn detect_protocol(
 ) -> io::Result<()> {
     let mut first = [0];
     timeout(port.idle, poll_fn(|cx| locked(&stream).poll_peek(cx, &mut ReadBuf::new(&mut first)))).await??;
+    let socket = Arc::downgrade(&stream);
     let stream = TimedWrites { stream, idle_timeout: port.idle, write_timeout: None };
     match &port.keys {
         Some(keys) if first[0] == tls::HANDSHAKE || !port.speaks_plain => {
@@ -227,7 +237,12 @@ async fn detect_protocol(
                 stream.get_ref().1.peer_certificates().and_then(|chain| tls::Facts::of(chain.first()?));
             serve(
                 stream,
-                Caller { address, is_tls: true, certificate: peer_certificate.and_then(|facts| facts.identity) },
+                Caller {
+                    address,
+                    is_tls: true,
+                    certificate: peer_certificate.and_then(|facts| facts.identity),
+                    socket,
+                },
                 is_busy,
                 &port,
             )
@@ -238,7 +253,7 @@ async fn detect_protocol(
             if keys.is_some() && port.purpose == Purpose::Admin {
                 port.machines.count(Counter::InsecureAdminCount).await;
             }
-            serve(stream, Caller { address, is_tls: false, certificate: None }, is_busy, &port).await
+            serve(stream, Caller { address, is_tls: false, certificate: None, socket }, is_busy, &port).await
         }
     }
 }
