@@ -22,14 +22,18 @@ pub(crate) mod backend;
 pub(crate) mod driver;
 #[allow(unsafe_code)]
 pub(crate) mod engine;
+#[allow(unreachable_pub, reason = "tests/components/loom exports it")]
 pub(crate) mod helper;
 pub(crate) mod kerberos;
 pub(crate) mod machines;
+#[allow(unreachable_pub, reason = "tests/components/loom exports it")]
 pub(crate) mod mailbox;
 pub(crate) mod meter;
 pub(crate) mod pinning;
 pub(crate) mod placement;
 mod stalls;
+#[allow(unreachable_pub, reason = "tests/components/loom exports it")]
 pub(crate) mod stop;
 pub(crate) mod sync;
+#[allow(unreachable_pub, reason = "tests/components/loom exports it")]
 pub(crate) mod wake;
