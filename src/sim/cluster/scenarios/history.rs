@@ -71,6 +71,7 @@ fn a_backup_comes_from_a_member_that_knows_a_later_list_of_servers() {
         s.snapshot(follower)?;
         let backup = s.take_backup(follower).ok_or("the follower's state is not committed")?;
         s.await_all_serving()?;
+        s.ground_truth.commits.operator_ends_at_once = true;
         s.send_backup(leader, backup)?;
         s.wait_ms(3_000)?;
         s.must_converge()
