@@ -86,6 +86,10 @@
   {{- if ne .mode "require" }}{{ $_ := set $plain "ZOO_CFG_portUnification" "true" }}{{ end }}
   {{- if eq .mode "accept" }}{{ $_ := set $plain "ZOO_TLS_QUORUM_ENABLE" "no" }}{{ end }}
 {{- end }}{{ end }}
+{{- with $d.backupTls }}
+  {{- /* The admin port still takes plain HTTP, for the probes and the console. */}}
+  {{- $_ := merge $plain (dict "ZOO_CFG_admin.portUnification" "true" "ZOO_CFG_ringkeeper.adminUsesClientTls" (eq . "client")) }}
+{{- end }}
 {{- $settings := list }}
 {{- range $key, $value := $v.settings }}
   {{- /* In the name of a variable an underscore would stand for a dot. */}}

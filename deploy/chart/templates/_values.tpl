@@ -193,6 +193,12 @@ cannot find each other when the third stops. With TLS or SASL one stop must: tho
   {{- end -}}
   {{- $_ = set $d.stores $side $store -}}
 {{- end }}{{ end -}}
+{{- /* The side whose stores protect the backups. Members have no quorum stores in the mode accept, nor any with your own zoo.cfg. */ -}}
+{{- $v := .Values }}{{ $_ = set $d "backupTls" "" -}}
+{{- if and $v.backup.schedule (not (or $v.configuration $v.existingConfigmap)) -}}
+  {{- if $v.tls.client.enabled }}{{ $_ = set $d "backupTls" "client" -}}
+  {{- else if and $v.tls.quorum.enabled (ne $v.tls.quorum.mode "accept") }}{{ $_ = set $d "backupTls" "quorum" }}{{ end -}}
+{{- end -}}
 {{- end -}}
 
 {{/*

@@ -13,12 +13,34 @@ spec:
   storageClassName: {{ ternary "" . (eq . "-") | quote }}
   {{- end }}
 {{- end }}
-{{- $admins := list }}
-{{- range until (max 1 $d.count | int) }}{{ $admins = append $admins (printf "http://%s-%d.%s:%v" $d.name . $d.domain $v.containerPorts.adminServer) }}{{ end }}
+{{- $admins := list }}{{ $scheme := ternary "https" "http" (ne $d.backupTls "") }}
+{{- range until (max 1 $d.count | int) }}{{ $admins = append $admins (printf "%s://%s-%d.%s:%v" $scheme $d.name . $d.domain $v.containerPorts.adminServer) }}{{ end }}
 {{- $variables := append (include "ringkeeper.asSuper" $ | fromYamlArray) (dict "name" "RINGKEEPER_ADMIN" "value" (join "," $admins)) }}
-{{- $step := dict "name" "backups" "env" $variables "workingDir" "/backups" "volumeMounts" (list (dict "name" "backups" "mountPath" "/backups")) }}
+{{- $mounts := list (dict "name" "backups" "mountPath" "/backups") }}
+{{- $volumes := list (dict "name" "backups" "persistentVolumeClaim" (dict "claimName" (.existingClaim | default $name))) }}
+{{- with $side := $d.backupTls }}
+  {{- $store := get $d.stores $side }}{{ $tls := get $v.tls $side }}{{ $sources := list }}
+  {{- /* The pod gets the private key only if the port asks for a certificate. */}}
+  {{- $kinds := dict "Truststore" "TRUST" }}{{ if and (eq $side "client") (eq $tls.auth "need") }}{{ $_ := set $kinds "Keystore" "KEY" }}{{ end }}
+  {{- range $kind, $word := $kinds }}
+    {{- $file := get $store $kind }}{{ $items := list (dict "key" $file "path" $file) }}
+    {{- if eq $file "tls.crt" }}{{ $items = append $items (dict "key" "tls.key" "path" "tls.key") }}{{ end }}
+    {{- $sources = append $sources (dict "secret" (dict "name" $store.secret "items" $items)) }}
+    {{- $variables = append $variables (dict "name" (printf "RINGKEEPER_%s_STORE" $word) "value" (print "/tls/" $file)) }}
+    {{- if $store.passwords }}
+      {{- $password := print (lower $kind) "-password" }}{{ $key := and $tls.passwordsSecretName (get $tls (print "passwordsSecret" $kind "Key")) | default $password }}
+      {{- $sources = append $sources (dict "secret" (dict "name" $store.passwords "items" (list (dict "key" $key "path" $password)))) }}
+      {{- $variables = append $variables (dict "name" (printf "RINGKEEPER_%s_STORE_PASSWORD_FILE" $word) "value" (print "/tls/" $password)) }}
+    {{- end }}
+  {{- end }}
+  {{- /* Your own certificate for clients may name only the Service. */}}
+  {{- if and (eq $side "client") $tls.existingSecret }}{{ $variables = append $variables (dict "name" "RINGKEEPER_ANY_HOST_NAME" "value" "true") }}{{ end }}
+  {{- $volumes = append $volumes (dict "name" "tls" "projected" (dict "sources" $sources)) }}
+  {{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/tls" "readOnly" true) }}
+{{- end }}
+{{- $step := dict "name" "backups" "env" $variables "workingDir" "/backups" "volumeMounts" $mounts }}
 {{- $_ := set $step "resources" (.resources | default (dict "requests" (dict "cpu" "10m" "memory" "32Mi"))) }}
-{{- $pod := dict "volumes" (list (dict "name" "backups" "persistentVolumeClaim" (dict "claimName" (.existingClaim | default $name)))) }}
+{{- $pod := dict "volumes" $volumes }}
 {{- $holder := merge (dict "app.kubernetes.io/component" "backups") $d.release }}
 ---
 # Keeps the volume mounted for `kubectl exec`. Without a pod, a claim may stay pending, and `helm --wait` with it.
