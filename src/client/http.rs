@@ -8,14 +8,15 @@ use std::io::{self, ErrorKind, Read};
 use std::net::IpAddr;
 use std::time::Instant;
 
-pub use login::{Otherwise, authorization, warn_of_unused_login};
+use login::Credentials;
+pub use login::{Otherwise, Sender};
 use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 pub use transfer::{Head, Transfer};
 
 use super::codes::{Code, Coded};
 use super::diagnosis::Protocol;
-use super::{Error, Login, Options, dial, parse_address};
+use super::{Error, Options, dial, parse_address};
 use ringkeeper_wire::phrases::{NEEDS_RINGKEEPER, WANTS_TLS};
 
 pub const ADMIN_PORT: u16 = 8080;
@@ -25,18 +26,16 @@ const LACKS_ROUTE: &str = "(the server lacks this route)";
 
 type Answer = Result<Value, Coded<Error>>;
 
-/// Sends a request to `[http[s]://]HOST[:PORT]`, and returns the JSON reply. Waits at most `connect_timeout`.
-///
-/// Without a scheme, TLS is used if both `options` and the port have it. The request authenticates as the digest user
-/// of `options`. Without such a user, the client's certificate or IP address identifies it.
+/// Sends an anonymous request to `[http[s]://]HOST[:PORT]`, and returns the JSON reply. Waits at most `connect_timeout`.
+/// Without a scheme, TLS is used if both `options` and the port have it.
 ///
 /// Fails with [`Error::Login`] for 401 and 403, and with [`Error::Protocol`] and the server's message for other
 /// refusals.
 pub fn request(options: &Options, server: &str, method: &str, target: &str) -> Result<Value, Error> {
-    request_as(digest_login(options).as_deref(), options, server, method, target)
+    request_as(Sender::Anonymous, options, server, method, target).map_err(|it| it.error)
 }
 
-/// Like [`request`], with any kind of login. If the port does not support the login, a GET is sent without it, and
+/// Like [`request`], with the user's credentials. If the port does not get the login, a GET is sent without it, and
 /// other methods fail.
 pub fn request_logged_in(options: &Options, server: &str, method: &str, target: &str) -> Result<Value, Error> {
     request_with_code(options, server, method, target).map_err(|it| it.error)
@@ -45,7 +44,11 @@ pub fn request_logged_in(options: &Options, server: &str, method: &str, target: 
 /// Like [`request_logged_in`], but an error also carries the server's error code.
 pub fn request_with_code(options: &Options, server: &str, method: &str, target: &str) -> Answer {
     let otherwise = if method == "GET" { Otherwise::Warn } else { Otherwise::Fail };
-    ask(authorization(options, server, otherwise)?.as_deref(), options, server, method, target)
+    request_as(Sender::User(otherwise), options, server, method, target)
+}
+
+pub fn request_as(sender: Sender<'_>, options: &Options, server: &str, method: &str, target: &str) -> Answer {
+    with_port(options, server, |port| exchange(port, port.credentials(sender)?, method, target))?
 }
 
 /// Whether an error message from [`request`] means that the server does not have the requested URL path. It looks for
@@ -54,36 +57,20 @@ pub fn lacks_route(error: &str) -> bool {
     error.ends_with(NEEDS_RINGKEEPER) || error.ends_with(LACKS_ROUTE)
 }
 
-fn digest_login(options: &Options) -> Option<String> {
-    match &options.login {
-        Some(Login::Digest(user)) => Some(format!("digest {}:{}", user.pair().0, user.pair().1)),
-        _ => None,
-    }
-}
-
-/// As [`request`], with `SCHEME USER:PASSWORD` in place of the login of `options`.
-pub fn request_as(
-    login: Option<&str>,
-    options: &Options,
-    server: &str,
-    method: &str,
-    target: &str,
-) -> Result<Value, Error> {
-    ask(login, options, server, method, target).map_err(|it| it.error)
-}
-
-fn ask(login: Option<&str>, options: &Options, server: &str, method: &str, target: &str) -> Answer {
-    with_scheme(login, options, server, |options, address| exchange(login, options, address, method, target))?
+/// An admin port, and how one attempt reaches it.
+struct Port {
+    address: PeerAddress,
+    /// `tls` is `None` if the attempt is plain.
+    options: Options,
+    /// The user has written `http://`.
+    is_plain_by_request: bool,
+    /// The user has asked for TLS, but the port has none.
+    is_fallback: bool,
 }
 
 /// Parses the address in `server`, decides whether to use TLS, and runs `attempt`.
 /// Without a scheme in `server`, a failed TLS attempt is repeated without TLS if the port speaks plain HTTP.
-fn with_scheme<T>(
-    login: Option<&str>,
-    options: &Options,
-    server: &str,
-    attempt: impl Fn(&Options, &PeerAddress) -> Result<T, Error>,
-) -> Result<T, Error> {
+fn with_port<T>(options: &Options, server: &str, attempt: impl Fn(&Port) -> Result<T, Error>) -> Result<T, Error> {
     if server.contains(',') {
         return Err(Error::Unreachable(format!(
             "{server}: this command takes only one admin port; name it with --admin"
@@ -95,19 +82,16 @@ fn with_scheme<T>(
         (Some(("https", address)), Some(tls)) => (Some(tls.clone()), address),
         _ => return Err(Error::Unreachable(format!("{server}: write http://, or https:// with --trust-store"))),
     };
-    let address = parse_address(address.trim_end_matches('/'), ADMIN_PORT).map_err(Error::Unreachable)?;
-    let may_fall_back_to_plain = tls.is_some() && !server.contains("://");
-    match attempt(&Options { tls, ..options.clone() }, &address) {
-        Err(Error::Unreachable(_)) if may_fall_back_to_plain && Protocol::at(options, &address) == Protocol::Http => {
-            // Never fall back with a password or ticket for a remote host. An attacker on the network could pretend to
-            // be a plain HTTP port, and so read the secret.
-            if let Some(login) = login.filter(|_| !is_on_this_host(&address)) {
-                let secret = if login.starts_with("Negotiate") { "ticket" } else { "password" };
-                let why =
-                    format!("{address} speaks plain HTTP; to send the {secret} without TLS, write http://{address}");
-                return Err(Error::Unreachable(why));
-            }
-            attempt(&Options { tls: None, ..options.clone() }, &address)
+    let may_fall_back = tls.is_some() && !server.contains("://");
+    let port = Port {
+        address: parse_address(address.trim_end_matches('/'), ADMIN_PORT).map_err(Error::Unreachable)?,
+        options: Options { tls, ..options.clone() },
+        is_plain_by_request: server.starts_with("http://"),
+        is_fallback: false,
+    };
+    match attempt(&port) {
+        Err(Error::Unreachable(_)) if may_fall_back && Protocol::at(options, &port.address) == Protocol::Http => {
+            attempt(&Port { options: Options { tls: None, ..options.clone() }, is_fallback: true, ..port })
         }
         answer => answer,
     }
@@ -129,13 +113,8 @@ fn authorization_value<'a>(login: Option<&'a str>, options: &Options) -> Result<
 
 /// Sends one request. The outer error means that no HTTP response arrived. The server's refusal is inside the
 /// [`Answer`].
-fn exchange(
-    login: Option<&str>,
-    options: &Options,
-    address: &PeerAddress,
-    method: &str,
-    target: &str,
-) -> Result<Answer, Error> {
+fn exchange(port: &Port, credentials: Credentials, method: &str, target: &str) -> Result<Answer, Error> {
+    let Port { options, address, .. } = port;
     let failed = |error: io::Error| match error.kind() {
         // The reply is not valid HTTP. Probe what the port speaks, to give a useful error.
         ErrorKind::InvalidData => {
@@ -147,7 +126,7 @@ fn exchange(
         }
         _ => Error::Unreachable(format!("{address} does not answer: {}", dial::explain(&error))),
     };
-    let mut transfer = Transfer::begin(login, options, address, (method, target), 0, options.connect_timeout)?;
+    let mut transfer = Transfer::begin(credentials, options, address, (method, target), 0, options.connect_timeout)?;
     transfer.link.deadline = Some(Instant::now() + options.connect_timeout);
     let head = transfer.head().map_err(failed)?;
     let is_json = head.header("content-type").is_some_and(|kind| kind.starts_with("application/json"));

@@ -61,6 +61,12 @@ impl Stream {
         self.socket.peer_addr().ok().map(|address| address.ip())
     }
 
+    /// The address of the other end, if that end is on this host.
+    pub(crate) fn local_peer(&self) -> Option<SocketAddr> {
+        let (own, peer) = (self.socket.local_addr().ok()?, self.socket.peer_addr().ok()?);
+        ringkeeper_sys::admin_key::is_local(own, peer).then_some(peer)
+    }
+
     /// Completes the TLS handshake, if there is one, and checks that the certificate names `server` or `host`.
     pub fn finish_handshake(&mut self, server: SocketAddr, host: &str) -> Result<(), String> {
         let Some(tls) = &mut self.tls else { return Ok(()) };

@@ -27,8 +27,7 @@ pub struct HttpConfig {
     pub restore_enabled: bool,
     /// The ACL scheme `ip` takes the client's address from the header `X-Forwarded-For`.
     pub trusts_forwarded_for: bool,
-    /// Commands such as `restore` need all permissions on `/`. If this is false, an open ACL or `skipACL` grants them
-    /// only to callers on this host. If it is true, remote callers get them too.
+    /// As in Apache, all permissions on `/` are enough for commands such as `restore`.
     pub open_to_world: bool,
     /// The names of counters end with `_total`, as from ZooKeeper 3.10 on.
     pub counters_end_with_total: bool,

@@ -402,7 +402,7 @@ pub static KEYS: &[Key] = &[
     key("admin.rateLimiterIntervalInMS", Property, "300000", Honoured(Number(0, I32, |d, v| d.config.http.rate_interval_ms = v as u64)), "minimum interval in ms between two snapshot commands, and between two restore commands"),
     key("admin.snapshot.enabled", Property, "true", Honoured(Flag(|d, v| d.config.http.snapshot_enabled = v)), "enable the AdminServer's snapshot command"),
     key("admin.restore.enabled", Property, "true", Honoured(Flag(|d, v| d.config.http.restore_enabled = v)), "enable the AdminServer's restore command"),
-    key("ringkeeper.adminOpenToWorld", Ours, "false", Honoured(NativeBool(|d, v| d.config.http.open_to_world = v)), "true = as in ZooKeeper, an open ACL on the root znode, or skipACL, authorizes remote HTTP clients to make changes"),
+    key("ringkeeper.adminOpenToWorld", Ours, "false", Honoured(NativeBool(|d, v| d.config.http.open_to_world = v)), "true = as in ZooKeeper, any HTTP caller with all permissions on the root znode may download and replace all data, whatever the other ACLs say"),
     key("ringkeeper.adminUsesClientTls", Ours, "false", Honoured(NativeBool(|d, v| d.http.admin_uses_client_tls = v)), "true = the admin port uses HTTPS with the stores and clientAuth of ssl.*, so operators need no member certificate"),
     key("admin.httpVersion", Property, "11", Pointless(UNREAD, JETTY), "HTTP version of the AdminServer"),
     key("metricsProvider.className", Native, "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider", Honoured(Judged(http::metrics_provider)), "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider opens a port for Prometheus"),

@@ -24,9 +24,6 @@ use super::user::User;
 use super::{Answer, Console, bad_request, forbidden};
 use crate::control::{Control, Failure};
 
-/// The console's route. It limits its own time, because it waits for a session timeout.
-pub(super) const CONSOLE_PATH: &str = "/api/end-session";
-
 /// How often the replica is asked whether the session has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -45,7 +42,7 @@ pub(crate) struct Target {
 }
 
 pub(super) fn routes() -> Router<Arc<Console>> {
-    Router::new().route(CONSOLE_PATH, post(from_console))
+    Router::new().route("/api/end-session", post(from_console))
 }
 
 /// For the commands, which say what they wait for.

@@ -14,7 +14,7 @@ use ringkeeper_state::tree::{Tree, ZnodeKind};
 use ringkeeper_wire::base::{Id, Perms, path};
 
 use crate::control::access::Recording;
-use crate::control::{Authorised, Control, Failure};
+use crate::control::{Control, Failure};
 use crate::refusals::{Tables, path_rows};
 use crate::{compute, forbidden};
 
@@ -96,8 +96,8 @@ fn describe(tree: &Tree, path: &str, caller: &[Id], auth: &AuthRules) -> Option<
 }
 
 pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Result<Json<Evidence>, Failure> {
-    Authorised::check(&request, &control, Recording::Off).await?;
-    if !control.require_data_access(&request, &[]).await?.allows_everywhere(Action::Read) {
+    let access = control.require_operator(&request, &[], Recording::Off).await?;
+    if !access.allows_everywhere(Action::Read) {
         return Err(forbidden("the access rules do not let you read every listed subtree: log in as the super user"));
     }
     let tables = Tables::of(&control).await?;
@@ -107,12 +107,13 @@ pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Resu
         (evidence, paths)
     })
     .await;
-    let caller = control.identify(&request)?;
-    if has_hashes(&evidence) && !caller.iter().any(|id| id.scheme == SUPER) {
+    // The access file is not in the data directory, so the admin key is not enough.
+    let is_super = control.identify(&request).is_ok_and(|ids| ids.iter().any(|id| id.scheme == SUPER));
+    if has_hashes(&evidence) && !is_super {
         return Err(forbidden("the suggested rules would contain password hashes: log in as the super user"));
     }
     for batch in paths.chunks(ZNODES_PER_TURN).map(<[String]>::to_vec) {
-        let (caller, auth) = (caller.clone(), control.auth.clone());
+        let (caller, auth) = (access.ids.clone(), control.auth.clone());
         let described = control.machines.shard(move |shard, _, _| {
             BTreeMap::from_iter(
                 batch.into_iter().map(|path| (path.clone(), describe(shard.tree(), &path, &caller, &auth))),

@@ -16,7 +16,7 @@ use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_wire::base::limits;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Console, bad_request, end_session, forbidden};
+use super::{Console, bad_request, forbidden};
 use crate::control::{Caller, Control, Failure, origin};
 
 const HEADERS: [(&str, &str); 6] = [
@@ -36,7 +36,8 @@ pub(super) async fn guard(State(console): State<Arc<Console>>, request: Request,
     let deadline = Instant::now() + Duration::from_millis(limits::CONSOLE_REQUEST_MS);
     let timeout_message = "the console has not finished in time; a change may or may not have been made";
     let too_late = |_| Failure::new(StatusCode::SERVICE_UNAVAILABLE, timeout_message);
-    let limits_itself = request.uri().path().ends_with(end_session::CONSOLE_PATH);
+    // This route waits for a session timeout, so it limits its own time.
+    let limits_itself = request.uri().path() == "/api/end-session";
     let admitted = async {
         let (head, mut body) = request.into_parts();
         check_address(&console.control, &head)?;

@@ -1,11 +1,11 @@
 //! Queries the consoles of the other members, because each member knows only its own clients.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Json;
 use ringkeeper_auth::tls;
+use ringkeeper_client::http::Sender;
 use ringkeeper_client::roll::at_once;
 use ringkeeper_client::{Options, http};
 use ringkeeper_config::Config;
@@ -120,15 +120,21 @@ fn ask<T: DeserializeOwned>(
     options: &Options,
     credentials: Option<&str>,
 ) -> Result<T, String> {
-    // A password does not cross a network in the clear.
-    let may_send_password = options.tls.is_some() || at.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let response = http::request_as(credentials.filter(|_| may_send_password), options, &at.to_string(), "GET", target);
-    let mut response = response.map_err(|error| error.to_string())?;
-    if response["member"].as_str() != Some(&id.to_string()) {
-        return Err(format!(
-            "{at} is the admin port of another server: name the right one in ringkeeper.consoleMembers"
-        ));
+    let get = |sender, target, id_field: &str| {
+        let response = http::request_as(sender, options, &at.to_string(), "GET", target);
+        let response = response.map_err(|it| it.error.to_string())?;
+        match response[id_field].as_str() == Some(&id.to_string()) {
+            true => Ok(response),
+            false => Err(format!(
+                "{at} is the admin port of another server: name the right one in ringkeeper.consoleMembers"
+            )),
+        }
+    };
+    // The port may be a guess, so it gets a login only if it is that member's.
+    if credentials.is_some() {
+        get(Sender::Anonymous, "/member", "id")?;
     }
+    let mut response = get(credentials.map_or(Sender::Anonymous, Sender::OnBehalfOf), target, "member")?;
     serde_json::from_value(response["answer"].take())
         .map_err(|error| format!("cannot parse the answer of {at}: {error}"))
 }

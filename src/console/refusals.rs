@@ -19,7 +19,8 @@ use serde_json::json;
 use super::user::User;
 use super::{Answer, compute};
 use crate::control::access::{CallerAccess, Recording};
-use crate::control::{Authorised, Control, Failure};
+use crate::control::visibility::prefix;
+use crate::control::{Control, Failure};
 
 /// The znodes that an application needs, but may be unable to create. These are the ancestors of each listed subtree,
 /// and the subtree's root if some reader lacks CREATE there. Znodes that anybody may create are left out.
@@ -117,19 +118,21 @@ fn rows_of(file: Option<&FileTables>) -> (Vec<Row>, u64) {
     (merge(tables().flat_map(|it| &it.rows).map(row)), tables().map(|it| it.unlisted).sum())
 }
 
-/// Removes the paths that the enforced rules hide from the reader of the table.
-fn hide_paths(tables: [&mut Vec<Row>; 2], reader: &CallerAccess) {
-    tables.into_iter().flatten().for_each(|row| row.paths.retain(|it| reader.allows(Action::Read, &it.path)));
+/// Removes the paths that the reader of the table may not see.
+async fn hide_paths(control: &Control, tables: [&mut Vec<Row>; 2], reader: &CallerAccess) -> Result<(), Failure> {
+    let paths = tables.iter().flat_map(|rows| rows.iter()).flat_map(|row| &row.paths);
+    let prefixes = paths.map(|it| prefix(&it.path).to_owned()).collect();
+    let visibility = control.visibility(reader, prefixes).await?;
+    tables.into_iter().flatten().for_each(|row| row.paths.retain(|it| visibility.shows(&it.path)));
+    Ok(())
 }
 
 async fn own_table(control: &Control, reader: &CallerAccess) -> Result<MemberTable, Failure> {
     let (tables, transient_parents) = (Tables::of(control).await?, transient_parents(control).await?);
-    let reader = reader.clone();
     let merged = compute(move || {
         let Tables { present, mode, candidate, .. } = &tables;
-        let [(mut refusals, unlisted), (mut candidate_refusals, candidate_unlisted)] =
+        let [(refusals, unlisted), (candidate_refusals, candidate_unlisted)] =
             [present, candidate].map(|it| rows_of(it.as_ref()));
-        hide_paths([&mut refusals, &mut candidate_refusals], &reader);
         let since = present.iter().chain(candidate).flat_map(|it| &it.of_shards).map(|it| it.rules_since.0);
         MemberTable {
             mode: present.as_ref().map(|_| (*mode).to_owned()),
@@ -143,12 +146,13 @@ async fn own_table(control: &Control, reader: &CallerAccess) -> Result<MemberTab
             candidate_unlisted,
         }
     });
-    Ok(merged.await)
+    let mut table = merged.await;
+    hide_paths(control, [&mut table.refusals, &mut table.candidate_refusals], reader).await?;
+    Ok(table)
 }
 
 pub(crate) async fn from_cli(State(control): State<Control>, request: Parts) -> Result<Json<MemberTable>, Failure> {
-    Authorised::check(&request, &control, Recording::Off).await?;
-    let reader = control.require_data_access(&request, &[]).await?;
+    let reader = control.require_operator(&request, &[], Recording::Off).await?;
     own_table(&control, &reader).await.map(Json)
 }
 
@@ -170,11 +174,7 @@ pub(super) async fn of_all_members(user: User) -> Answer {
     };
     let table = console.state.refusals.get_current(user.wants_current, user.credentials.clone(), gather).await?;
     // The other members filtered the paths for this member's address, not the user's. So filter them again.
-    let reader = user.access().await?.clone();
-    let visible = compute(move || {
-        let mut table = EnsembleTable::clone(&table);
-        hide_paths([&mut table.refusals, &mut table.candidate_refusals], &reader);
-        json!(table)
-    });
-    Ok(Json(visible.await))
+    let mut table = compute(move || EnsembleTable::clone(&table)).await;
+    hide_paths(&console.control, [&mut table.refusals, &mut table.candidate_refusals], user.access().await?).await?;
+    Ok(Json(compute(move || json!(table)).await))
 }

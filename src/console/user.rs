@@ -23,6 +23,7 @@ use tokio::sync::OnceCell;
 use super::{Answer, Console, bad_request, forbidden, locked};
 use crate::control::access::{CallerAccess, Recording};
 use crate::control::sasl::KerberosUser;
+use crate::control::visibility::prefix;
 use crate::control::{Caller, Failure, connection_to_evict};
 
 const LOGINS_MAX: usize = 1024;
@@ -194,12 +195,8 @@ impl User {
 
     /// Whether the user could find `path` by listing its ancestors. The path need not exist, or be valid.
     pub(crate) async fn may_see_path(&self, path: &str) -> Result<bool, Failure> {
-        let wanted = path.to_owned();
-        let lists = self.console.control.machines.shard(move |shard, _, _| {
-            let ancestors = wanted.match_indices('/').map(|(at, _)| &wanted[..at.max(1)]);
-            Vec::from_iter(ancestors.map_while(|it| Some(shard.tree().info(it)?.acl)))
-        });
-        Ok(lists.await?.iter().all(|list| self.acl_grants_read(list)) && self.rules_allow(Action::Read, path))
+        let visibility = self.console.control.visibility(self.access().await?, [prefix(path).to_owned()].into());
+        Ok(visibility.await?.shows(path))
     }
 
     /// Caches the result for each ACL, because many znodes share a few ACLs, which may be long.

@@ -2,6 +2,7 @@
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+pub mod admin_key;
 #[allow(unsafe_code)]
 pub mod affinity;
 pub mod cached_file;

@@ -20,7 +20,7 @@ from pathlib import Path
 from backups import fill, tree
 from kazoo.security import make_acl, make_digest_acl
 from lib import servers
-from rig import CERTIFICATES, NO_RATE_LIMIT, PATIENCE, STORES, Server, ensemble, serving, until
+from rig import APACHES_RULE, CERTIFICATES, NO_RATE_LIMIT, PATIENCE, STORES, Server, ensemble, serving, until
 
 NAMED = "ringkeeper.consoleMembers={admins}\n"
 
@@ -116,7 +116,8 @@ def test_a_backup_goes_over_tls():
 
 
 def test_bad_days_hurt_neither_the_earlier_backup_nor_the_server():
-    with Server(NO_RATE_LIMIT) as server, folder() as here:
+    # The admin key does not pass a relay.
+    with Server(NO_RATE_LIMIT + APACHES_RULE) as server, folder() as here:
         with server.client() as client:
             fill(client, "/kept")
         file = here / "backup"
@@ -185,7 +186,8 @@ def test_two_ensembles_in_the_options_are_both_left_alone():
 
 
 def test_a_password_may_have_blanks():
-    with Server() as server, server.client() as client, folder() as here:
+    with Server(APACHES_RULE) as server, server.client() as client, folder() as here:
+        server.key_file.unlink()
         client.set_acls("/", [make_digest_acl("ann", "two words", all=True)])
         for password, fails in ("two others", ["RK7013"]), ("two words", None):
             backup("save", here / "backup", "--user", "ann", via=[server], env=os.environ | {"RINGKEEPER_PASSWORD": password}, fails=fails)
@@ -273,8 +275,7 @@ def test_transactions_are_guarded_and_audited_like_a_snapshot():
         assert [ask(after).status for after in ("", "7", "0x-1", "0x" + "f" * 17, "0xffff")] == [400, 400, 400, 400, 409]
         assert ask("0x0", auth=None).status == server.ask("/backup/source").status == 401
         assert ask("0x0", headers={"Sec-Fetch-Site": "cross-site"}).status == 403
-        client.set_acls("/", [make_acl("ip", "192.0.2.1", all=True)])
-        assert ask("0x0").status == server.ask("/backup/source", auth="ip").status == 403
+        assert ask("0x0", has_key=False).status == server.ask("/backup/source", auth="ip", has_key=False).status == 403
         log = server.directory / "data/zookeeper_audit.log"
         until("a reader has one line, and so has each refusal",
               lambda: re.findall(r"operation=transactions\s+result=(\w+)", log.read_text()) == ["success"] + ["failure"] * 3)
@@ -405,7 +406,7 @@ def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
         last = write(spare, b"before the loss")
         with Following(directory, via=[spare]) as following:
             following.reach(last.mzxid)
-        with Server() as empty, Following(directory, via=[with_identity_of(server, empty)]):
+        with Server(APACHES_RULE) as empty, Following(directory, via=[with_identity_of(server, empty)]):
             assert "intact: 5 znodes" in backup("verify", directory)
         backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 0x", "RK7018"])
         assert value_at(directory, hex(last.mzxid), server) == b"before the loss"

@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 
 from kazoo.security import make_acl, make_digest_acl
 from lib import servers
-from rig import NO_RATE_LIMIT, Server, ensemble, serving, until
+from rig import APACHES_RULE, NO_RATE_LIMIT, Server, ensemble, serving, until
 
 SUPER = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n"
 ALIASES = "conf config crst cons env envi gtmk icfg isro lsnp lead mntr orst obsr srvr stmk snap srst stat sysp wchs wchc wchp".split()
@@ -92,7 +92,7 @@ def busy(pair):
 
 
 def test_a_lone_server_answers_as_apache():
-    with Server(SUPER + NO_RATE_LIMIT, "apache39") as theirs, Server(SUPER + NO_RATE_LIMIT) as ours, busy((theirs, ours)) as clients:
+    with Server(SUPER + NO_RATE_LIMIT + APACHES_RULE, "apache39") as theirs, Server(SUPER + NO_RATE_LIMIT + APACHES_RULE) as ours, busy((theirs, ours)) as clients:
         pair = theirs, ours
         count = compare(pair, clients, listed(theirs) + ALIASES + ODD)
         assert re.sub(b".*shed_connections.*\n<br/>\n", b"", ours.ask("/commands/").body) == theirs.ask("/commands/").body
@@ -101,6 +101,7 @@ def test_a_lone_server_answers_as_apache():
         for client in clients:
             client.set_acls("/", [make_digest_acl("boss", "word", all=True), make_digest_acl("clerk", "word", read=True, admin=True),
                                   make_acl("ip", "10.0.0.1", all=True)])
+        ours.key_file.unlink()
         for auth, status in {None: 401, "digest": 401, "digest a b": 401, "basic abc": 401, "x509": 401, "ip": 403, "digest boss:wrong": 403,
                              "digest clerk:word": 403, "digest boss:word": 200, "digest super:test": 200}.items():
             answers = [server.command("snap?streaming=false", auth=auth, headers={"X-Forwarded-For": "10.0.0.1"}) for server in pair]

@@ -8,7 +8,7 @@ import ssl
 
 from kazoo.security import make_acl
 from lib import servers
-from rig import CERTIFICATES, NO_RATE_LIMIT, PATIENCE, PROVIDER, STORES, Server, ask, until
+from rig import APACHES_RULE, CERTIFICATES, NO_RATE_LIMIT, PATIENCE, PROVIDER, STORES, Server, ask, until
 
 NOTHING = b'{"percentage": 0}'
 
@@ -55,7 +55,7 @@ def test_https_with_and_without_certificates():
         assert admitted(server.metrics) == ["plain", "anonymous", "client"]
         assert server.scrape()["insecure_admin_count"] == 2
         assert ask(server.metrics, "/commands/dump").status == 404
-    with Server(f"{both}admin.forceHttps=true\nadmin.needClientAuth=true\nclient.portUnification=true\n{STORES.format('ssl.')}") as server:
+    with Server(f"{both}{APACHES_RULE}admin.forceHttps=true\nadmin.needClientAuth=true\nclient.portUnification=true\n{STORES.format('ssl.')}") as server:
         assert admitted(server.admin) == admitted(server.metrics) == ["client"]
         with server.client() as client:
             client.set_acls("/", [make_acl("x509", "CN=client,O=Tests\\, Inc.,C=DE", all=True)])
@@ -63,16 +63,20 @@ def test_https_with_and_without_certificates():
         assert [answer.status for answer in answers] == [200, 403] and "86400" in answers[0].headers["Strict-Transport-Security"]
 
 
-def test_an_open_root_authorises_no_caller_from_elsewhere():
-    status = lambda proxies: server.command("shed", NOTHING, "ip", headers={"X-Forwarded-For": proxies}).status
-    with Server("skipACL=yes\nIPAuthenticationProvider.usexforwardedfor=true\n") as server, server.client() as client:
+def test_the_acl_of_the_root_counts_only_under_apaches_rule():
+    status = lambda proxies: server.command("shed", NOTHING, "ip", headers={"X-Forwarded-For": proxies}, has_key=False).status
+    forwarded, named = "IPAuthenticationProvider.usexforwardedfor=true\n", [make_acl("ip", "10.0.0.1", all=True)]
+    with Server(f"skipACL=yes\n{forwarded}") as server, server.client() as client:
         assert status("10.0.0.1") == status("127.0.0.1") == 403
-        for header in ({"Host": "rebound.example"}, {"X-Real-IP": "10.0.0.1"}, {"Sec-Fetch-Site": "cross-site"}):
+        assert server.command("shed", NOTHING, "ip").status == 200
+        for header in ({"Host": "rebound.example"}, {"Sec-Fetch-Site": "cross-site"}):
             assert server.command("shed", NOTHING, "ip", headers=header).status == 403, header
-        client.set_acls("/", [make_acl("world", "anyone", all=True), make_acl("ip", "10.0.0.1", all=True)])
+        client.set_acls("/", named)
+        assert status("10.0.0.1") == 403
+    with Server(APACHES_RULE + forwarded) as server, server.client() as client:
+        assert status("10.0.0.2") == 200
+        client.set_acls("/", named)
         assert [status("10.0.0.2, 10.0.0.1"), status("10.0.0.1, 10.0.0.2"), status("nonsense")] == [200, 403, 401]
-    with Server("ringkeeper.adminOpenToWorld=true\n") as server:
-        assert status("10.0.0.1") == 200
 
 
 def test_only_a_port_that_was_asked_for_stops_the_start():
@@ -97,7 +101,7 @@ def test_callers_that_never_read_or_never_finish_are_closed():
     with Server(f"{NO_RATE_LIMIT}admin.idleTimeout=2000\n") as server, server.client() as client:
         for at in range(8):
             client.create(f"/{at}", bytes(1_000_000))
-        head = b" HTTP/1.1\r\nHost: here\r\nAuthorization: ip\r\n"
+        head = b" HTTP/1.1\r\nHost: localhost\r\n" + server.key_file.read_bytes().strip() + b"\r\n"
         links = [call(server.admin, said) for said in (
             b"", b"GET /metr", (b"GET /metrics" + head + b"\r\n") * 400, b"GET /commands/snapshot" + head + b"\r\n",
             b"POST /commands/restore" + head + b"Content-Length: 99\r\n\r\nZKSN", b"POST /commands/shed" + head + b"Content-Length: 9\r\n\r\n")]

@@ -13,6 +13,7 @@ from lib import servers
 COMMON = "tickTime=2000\ninitLimit=20\nsyncLimit=20\npreAllocSize=8192\nadmin.serverAddress=127.0.0.1\n4lw.commands.whitelist=*\n"
 PROVIDER = "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\nmetricsProvider.httpHost=127.0.0.1\n"
 NO_RATE_LIMIT = "admin.rateLimiterIntervalInMS=0\n"
+APACHES_RULE = "ringkeeper.adminOpenToWorld=true\n"
 CERTIFICATES = servers.REPOSITORY / "tests/certificates"
 STORES = f"{{0}}keyStore.location={CERTIFICATES}/server.pem\n{{0}}trustStore.location={CERTIFICATES}/authority.pem\n"
 PATIENCE = 90
@@ -67,8 +68,14 @@ class Server(servers.Server):
             (self.directory / "data/myid").write_text(str(self.myid))
         super().launch()
 
-    def ask(self, path, *arguments, **options):
-        return ask(self.admin, path, *arguments, **options)
+    @property
+    def key_file(self):
+        return self.directory / "data/ringkeeper/admin-key"
+
+    def ask(self, path, body=None, auth=None, *arguments, headers=(), has_key=True, **options):
+        """`auth="ip"` is a local operator: Apache goes by the address, and ringkeeper by its admin key."""
+        key = [self.key_file.read_text().strip().split(": ")] if auth == "ip" and has_key and self.key_file.exists() else []
+        return ask(self.admin, path, body, auth, *arguments, headers=dict(key) | dict(headers), **options)
 
     def command(self, name, *arguments, **options):
         return self.ask(f"/commands/{name}", *arguments, **options)

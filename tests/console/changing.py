@@ -165,6 +165,16 @@ def acls_judge_all_that_is_shown_and_changed(shop, browser):
     assert api(server, "me", headers={"Authorization": f"Bearer {token}"})[0] == 401
 
 
+def the_login_form_takes_no_password_over_plain_http_from_another_host(_, browser):
+    with standalone("ringkeeper.consoleHosts=zk.example\n") as server:
+        page = browser.open(server, "tree")
+        page.goto("about:blank")
+        page.origin = f"http://zk.example:{server.admin}/"
+        button(go(page, "tree"), "Log in").click()
+        expect(page.locator("dialog")).to_contain_text("unencrypted")
+        expect(page.get_by_label("Password")).to_have_count(0)
+
+
 ATTACK = """async url => {
     const body = '{"path": "/forged", "value": "", "access": "open"}', json = { 'Content-Type': 'application/json' };
     const status = (...request) => fetch(...request).then(it => it.status, () => 0);

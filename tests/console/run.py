@@ -31,6 +31,7 @@ STORIES = [
     changing.a_delete_says_first_whom_it_hits,
     changing.everything_by_keyboard,
     changing.acls_judge_all_that_is_shown_and_changed,
+    changing.the_login_form_takes_no_password_over_plain_http_from_another_host,
     changing.a_foreign_page_can_change_nothing,
     changing.settings_say_who_may_do_what,
     changing.a_user_of_the_login_file_sees_all_members_and_writes,

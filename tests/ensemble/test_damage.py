@@ -468,7 +468,7 @@ def restored(count: int) -> None:
         hosts.settings = hosts.settings.replace("admin.enableServer=false\n", access)
         ports = dict(zip(hosts.members, servers.unused_ports(count), strict=True))
         for host, port in ports.items():
-            host.settings = f"admin.serverPort={port}\n"
+            host.settings = f"admin.serverPort={port}\nringkeeper.adminOpenToWorld=true\n"
         hosts.up()
         leader = hosts[1] if count == 1 else hosts.leader()
         identity = hosts.agree()

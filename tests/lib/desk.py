@@ -38,8 +38,14 @@ class Desk:
         return said
 
 
+def admin_key(data):
+    """The header of a local operator. Apache has no key."""
+    file = data / "ringkeeper/admin-key"
+    return {"Authorization": "ip"} | dict([file.read_text().strip().split(": ")] if file.exists() else [])
+
+
 def http(member, target, body=None):
-    request = urllib.request.Request(f"http://{member.admin}{target}", body, {"Authorization": "ip"})
+    request = urllib.request.Request(f"http://{member.admin}{target}", body, admin_key(member.data))
     try:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=120) as answer:
             return answer.status, answer.read()

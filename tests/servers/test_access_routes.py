@@ -49,8 +49,12 @@ def start(ensemble):
             write_rules(member, RULES)
             member.settings += (f"ringkeeper.accessFile={member.rules}\nringkeeper.accessMode=enforce\nringkeeper.console=write\n"
                                 f"ringkeeper.consoleMembers={consoles}\nringkeeper.shards=2\nringkeeper.pin=false\n{settings}")
+            # Only under Apache's rule, and without the admin key, do the access rules decide who is an operator.
+            member.settings += "ringkeeper.adminOpenToWorld=true\n"
         cluster.launch()
         cluster.wait_serving()
+        for member in cluster.members:
+            (member.data / "ringkeeper/admin-key").unlink()
         return desk, *cluster.members
 
     return started

@@ -76,7 +76,9 @@ class Relay(BaseHTTPRequestHandler):
 
 @pytest.fixture(scope="module")
 def three():
-    with contextlib.closing(Ensemble(3, settings="forceSnapshotSync=true\nringkeeper.historyForget=/forgotten\n")) as made:
+    # The admin key does not pass a proxy.
+    settings = "forceSnapshotSync=true\nringkeeper.historyForget=/forgotten\nringkeeper.adminOpenToWorld=true\n"
+    with contextlib.closing(Ensemble(3, settings=settings)) as made:
         desk = Desk(made)
         with made.__enter__().leader().connect() as client:
             client.create("/missed")

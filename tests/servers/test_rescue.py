@@ -12,7 +12,7 @@ import time
 from http.client import HTTPConnection
 
 import pytest
-from desk import SUPER, Desk, http, metric
+from desk import SUPER, Desk, admin_key, http, metric
 from fixture import datasets, wait_for
 from polling import readable
 
@@ -484,7 +484,7 @@ def test_a_snapshot_gives_the_checksum_of_its_last_record_but_not_the_record(ope
 
     def checksum():
         with contextlib.closing(HTTPConnection(one[1].admin)) as port:
-            port.request("GET", f"{route}&checksum=true", headers={"Authorization": "ip"})
+            port.request("GET", f"{route}&checksum=true", headers=admin_key(one[1].data))
             answer = port.getresponse()
             assert (answer.status, answer.read()) == (200, b"")
             return answer.getheader("checksum")

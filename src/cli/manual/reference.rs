@@ -74,10 +74,8 @@ const PATHS_INTRO: &str = "# HTTP paths
 
 Every path of [the AdminServer](../http.md). `admin.commandURL` changes the prefix `/commands`.
 
-If a path *needs authorization*, the caller must be the super user, or have all five permissions (`cdrwa`) on the
-znode `/`. Identify yourself with a header such as `Authorization: digest USER:PASSWORD`.
-By default, an open ACL on `/` counts only for callers on the server's own host, who can send `Authorization: ip`.
-[Access control](../http.md#access-control) lists the other logins and the further restrictions.
+An *operator* is the super user, or a program on the server's host that can read the data directory.
+[Access control](../http.md#access-control) explains how each identifies itself.
 ";
 
 pub(super) fn pages() -> [(&'static str, String); 5] {

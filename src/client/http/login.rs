@@ -1,9 +1,9 @@
-//! Turns a command's login (digest, SASL or Kerberos) into the `Authorization` header for an admin port.
-//!
-//! If the port does not support the login, the command fails or prints a warning.
+//! Decides which credentials a request to an admin port carries. Every request that has any gets them from
+//! [`Port::credentials`].
 
-use std::collections::BTreeSet;
-use std::net::ToSocketAddrs;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{ToSocketAddrs, UdpSocket};
+use std::path::PathBuf;
 use std::sync::Mutex;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -12,11 +12,23 @@ use ringkeeper_sys::errln;
 use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 
-use super::{digest_login, exchange, is_on_this_host, with_scheme};
+use super::{Port, exchange, is_on_this_host};
 use crate::codes::{Code, Coded};
-use crate::{Error, Login, Options, kerberos};
+use crate::{Error, Login, kerberos};
 
-/// What to do if the port does not support the login.
+/// As whom a request is sent.
+#[derive(Clone, Copy)]
+pub enum Sender<'a> {
+    /// Without credentials, for a port that may belong to any program.
+    Anonymous,
+    /// With the login of the options, and with the admin key if this user can read it.
+    User(Otherwise),
+    /// With this `Authorization` header, such as that of a console's user. If it must not be sent, the request is
+    /// anonymous.
+    OnBehalfOf(&'a str),
+}
+
+/// What to do if the port must not get the login, or does not support it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Otherwise {
     /// The request fails. This is for writes, and for reads whose result leads to a write.
@@ -25,51 +37,106 @@ pub enum Otherwise {
     Warn,
 }
 
-/// The header `Authorization` for the login of `options`. It is good for one request to `server`.
-pub fn authorization(options: &Options, server: &str, otherwise: Otherwise) -> Result<Option<String>, Error> {
-    let (method, title) = match &options.login {
-        None | Some(Login::Digest(_)) => return Ok(digest_login(options)),
-        Some(Login::Sasl(_)) => ("sasl", "SASL"),
-        Some(Login::Kerberos { .. }) => ("kerberos", "Kerberos"),
-    };
-    // An older server would silently ignore a SASL or Kerberos login. So first send `GET /member` without a login. The
-    // field `login` of its answer names the method that the port accepts.
-    let (member, address, has_tls) = with_scheme(None, options, server, |options, address| {
-        let member = match exchange(None, options, address, "GET", "/member")? {
-            Err(Coded { code: Code::NoSuchRoute, error: Error::Protocol(_) }) => Value::Null,
-            answer => answer.map_err(|it| it.error)?,
+/// Good for one request.
+#[derive(Default)]
+pub(super) struct Credentials {
+    /// The header `Authorization`.
+    pub login: Option<String>,
+    /// The file in which the port's server keeps its [admin key](ringkeeper_sys::admin_key).
+    pub key_file: Option<PathBuf>,
+}
+
+impl Port {
+    pub(super) fn credentials(&self, sender: Sender<'_>) -> Result<Credentials, Error> {
+        let otherwise = match sender {
+            Sender::Anonymous => return Ok(Credentials::default()),
+            Sender::OnBehalfOf(login) => {
+                return Ok(Credentials { login: self.is_private().then(|| login.to_owned()), key_file: None });
+            }
+            Sender::User(otherwise) => otherwise,
         };
-        Ok((member, address.clone(), options.tls.is_some()))
-    })?;
-    let reason = match &options.login {
-        _ if member.get("login").is_none() => "it is Apache ZooKeeper, or a ringkeeper before 0.6.0".to_owned(),
-        _ if member["login"] != method => "that server is not configured for this kind of login".to_owned(),
-        Some(Login::Kerberos { keytab, service }) => {
+        let login = match self.login()? {
+            Ok(login) => login,
+            Err(why) if otherwise == Otherwise::Fail => return Err(Error::Login(why)),
+            Err(why) => {
+                warn_of_unused_login(&why);
+                None
+            }
+        };
+        Ok(Credentials { login, key_file: self.key_file()? })
+    }
+
+    /// Whether the network cannot read a request, or the user has accepted that it can.
+    fn is_private(&self) -> bool {
+        self.options.tls.is_some() || is_on_this_host(&self.address) || self.is_plain_by_request
+    }
+
+    /// The header `Authorization`. The inner error says why the port does not get the login.
+    fn login(&self) -> Result<Result<Option<String>, String>, Error> {
+        let (address, Some(login)) = (&self.address, &self.options.login) else { return Ok(Ok(None)) };
+        let (method, title) = match login {
+            Login::Digest(_) => ("digest", "digest"),
+            Login::Sasl(_) => ("sasl", "SASL"),
+            Login::Kerberos { .. } => ("kerberos", "Kerberos"),
+        };
+        // A server that lacks a method would ignore the login in silence.
+        let member = if method == "digest" { Value::Null } else { self.member()? };
+        if method != "digest" && member["login"] != method {
+            return Ok(Err(format!(
+                "the admin port {address} cannot take a {title} login: its server is Apache ZooKeeper, or is not \
+                 configured for this kind of login. Use another member, or the digest super user"
+            )));
+        }
+        // A ticket reveals no password, and counts only once. So it needs TLS only if the user has asked for TLS.
+        // Otherwise an attacker on the network could get it by pretending to be a plain port.
+        let is_ticket = method == "kerberos";
+        if !self.is_private() && (!is_ticket || self.is_fallback) {
+            let secret = if is_ticket { "ticket" } else { "password" };
+            return Ok(Err(format!(
+                "the admin port {address} would get the {secret} without TLS; to send it anyway, write --admin \
+                 http://{address}"
+            )));
+        }
+        Ok(Ok(Some(match login {
+            Login::Digest(user) | Login::Sasl(user) => format!("{method} {}:{}", user.pair().0, user.pair().1),
             // The server's principal contains its host name, which a loopback address does not reveal. So use the
             // principal that the port announces, or else the host of the client port.
-            return match is_on_this_host(&address) {
-                true => negotiate(keytab.as_ref(), service, &options.servers[0], member["principal"].as_str()),
-                false => negotiate(keytab.as_ref(), service, &address, None),
+            Login::Kerberos { keytab, service } if is_on_this_host(address) => {
+                negotiate(keytab.as_ref(), service, &self.options.servers[0], member["principal"].as_str())?
             }
-            .map(Some);
-        }
-        // On a client port, SASL never sends the password itself. This header does contain it. So send the header only
-        // over TLS, to this host, or if the user has explicitly written `http://`.
-        Some(Login::Sasl(user)) if has_tls || is_on_this_host(&address) || server.starts_with("http://") => {
-            return Ok(Some(format!("sasl {}:{}", user.pair().0, user.pair().1)));
-        }
-        _ => format!("it has no TLS; to send the password anyway, write --admin http://{address}"),
-    };
-    let why = format!("the admin port {address} cannot take a {title} login: {reason}");
-    if otherwise == Otherwise::Fail {
-        return Err(Error::Login(format!("{why}. Use another member, or the digest super user")));
+            Login::Kerberos { keytab, service } => negotiate(keytab.as_ref(), service, address, None)?,
+        })))
     }
-    warn_of_unused_login(&why);
-    Ok(None)
+
+    /// The answer to `GET /member`. Null if the port refuses that request.
+    fn member(&self) -> Result<Value, Error> {
+        match exchange(self, Credentials::default(), "GET", "/member")? {
+            Err(Coded { code: Code::NoSuchRoute, .. }) => Ok(Value::Null),
+            answer => answer.map_err(|it| it.error),
+        }
+    }
+
+    /// Asks a port on this host where its admin key is. The answer is kept, because the file stays in its place.
+    fn key_file(&self) -> Result<Option<PathBuf>, Error> {
+        static FILES: Mutex<BTreeMap<PeerAddress, PathBuf>> = Mutex::new(BTreeMap::new());
+        let files = || FILES.lock().expect("no holder panics");
+        if let Some(file) = files().get(&self.address) {
+            return Ok(Some(file.clone()));
+        }
+        let mut addresses = (&*self.address.host, 0).to_socket_addrs().into_iter().flatten();
+        if !addresses.any(|it| UdpSocket::bind(it).is_ok()) {
+            return Ok(None);
+        }
+        // If the port refuses this request, the real request reports why.
+        let member = exchange(self, Credentials::default(), "GET", "/member")?.unwrap_or_default();
+        let file = member["key_file"].as_str().map(PathBuf::from);
+        files().extend(file.clone().map(|file| (self.address.clone(), file)));
+        Ok(file)
+    }
 }
 
 /// Prints each reason once.
-pub fn warn_of_unused_login(why: &str) {
+fn warn_of_unused_login(why: &str) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if PRINTED.lock().expect("no holder panics").insert(why.to_owned()) {
         errln!("Warning: {why}. The request is sent without the login.");

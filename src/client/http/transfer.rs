@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use hyper::body::{Body, Buf, Bytes, Incoming};
 use hyper::{HeaderMap, Request, Response, header};
+use ringkeeper_sys::admin_key;
 use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 
 use super::link::{Link, Upload, WakeFlag, io_error};
-use super::{Otherwise, authorization, authorization_value, with_scheme};
+use super::{Credentials, Otherwise, Port, Sender, authorization_value, with_port};
 use crate::codes::{self, Code};
 use crate::{Error, Options, dial};
 
@@ -50,28 +51,16 @@ impl Head {
 }
 
 impl Transfer {
-    /// Starts a GET, with the login of [`request_logged_in`](super::request_logged_in). The transfer fails if the
-    /// server is silent for `idle_timeout`.
-    pub fn get(options: &Options, server: &str, target: &str, idle_timeout: Duration) -> Result<Transfer, Error> {
-        Transfer::get_as(
-            authorization(options, server, Otherwise::Warn)?.as_deref(),
-            options,
-            server,
-            target,
-            idle_timeout,
-        )
-    }
-
-    /// Starts a GET, with a login as in [`request_as`](super::request_as).
-    pub fn get_as(
-        login: Option<&str>,
+    /// Starts a GET. The transfer fails if the server is silent for `idle_timeout`.
+    pub fn get(
+        sender: Sender<'_>,
         options: &Options,
         server: &str,
         target: &str,
         idle_timeout: Duration,
     ) -> Result<Transfer, Error> {
-        with_scheme(login, options, server, |options, at| {
-            Transfer::begin(login, options, at, ("GET", target), 0, idle_timeout)
+        with_port(options, server, |port| {
+            Transfer::begin(port.credentials(sender)?, &port.options, &port.address, ("GET", target), 0, idle_timeout)
         })
     }
 
@@ -84,10 +73,9 @@ impl Transfer {
         bytes: u64,
         idle_timeout: Duration,
     ) -> Result<Transfer, Error> {
-        let login = authorization(options, server, Otherwise::Fail)?;
-        let login = login.as_deref();
-        with_scheme(login, options, server, |options, at| {
-            Transfer::begin(login, options, at, ("POST", target), bytes, idle_timeout)
+        with_port(options, server, |port| {
+            let credentials = port.credentials(Sender::User(Otherwise::Fail))?;
+            Transfer::begin(credentials, &port.options, &port.address, ("POST", target), bytes, idle_timeout)
         })
     }
 
@@ -100,8 +88,10 @@ impl Transfer {
         body: &Value,
     ) -> Result<(u16, Value), Error> {
         let (address, body) = (&options.servers[0], if body.is_null() { String::new() } else { body.to_string() });
+        let port =
+            Port { address: address.clone(), options: options.clone(), is_plain_by_request: false, is_fallback: false };
         let mut transfer = Transfer::begin(
-            Some(login),
+            port.credentials(Sender::OnBehalfOf(login))?,
             options,
             address,
             (method, target),
@@ -117,7 +107,7 @@ impl Transfer {
     }
 
     pub(super) fn begin(
-        login: Option<&str>,
+        credentials: Credentials,
         options: &Options,
         address: &PeerAddress,
         (method, target): (&str, &str),
@@ -128,9 +118,14 @@ impl Transfer {
             .method(method)
             .uri(target)
             .header(header::HOST, address.to_string())
-            .header(header::AUTHORIZATION, authorization_value(login, options)?.as_bytes())
+            .header(header::AUTHORIZATION, authorization_value(credentials.login.as_deref(), options)?.as_bytes())
             .header(header::CONNECTION, "close")
             .header(header::CONTENT_LENGTH, bytes);
+        let stream =
+            dial::open(options, address, Default::default(), options.connect_timeout).map_err(Error::Unreachable)?;
+        if let Some(key) = credentials.key_file.and_then(|file| admin_key::read(&file, stream.local_peer()?)) {
+            request = request.header(admin_key::HEADER, key);
+        }
         if bytes > 0 {
             // PUT is used only for JSON documents, and POST for backups.
             let kind = if method == "PUT" { "application/json" } else { "application/octet-stream" };
@@ -142,8 +137,6 @@ impl Transfer {
             let got_100_continue = got_100_continue.clone();
             hyper::ext::on_informational(&mut request, move |_| got_100_continue.wake_by_ref());
         }
-        let stream =
-            dial::open(options, address, Default::default(), options.connect_timeout).map_err(Error::Unreachable)?;
         let (link, mut sender) =
             Link::open(stream, idle_timeout).map_err(|why| Error::Unreachable(format!("{address}: {why}")))?;
         let answer = Box::pin(sender.send_request(request));

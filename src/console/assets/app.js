@@ -94,6 +94,13 @@ function Login({ me, onClose }) {
   const [user, setUser] = useState('');
   const [password, setPassword] = useState('');
   const logIn = async () => setToken((await post('login', { user, password, is_sasl: scheme === 'SASL' })).token);
+  // The browser knows whether the page came over HTTPS, also through a proxy, or from this computer.
+  if (!isSecureContext) {
+    return html`
+      <${Dialog} title="Log in" action="Log in" isReady=${false} onSubmit=${onClose} onClose=${onClose}>
+        <p>A password would cross the network unencrypted. Open the console over HTTPS, or through an SSH tunnel at localhost.</p>
+      <//>`;
+  }
   return html`
     <${Dialog} title="Log in" action="Log in" isReady=${user !== ''} onSubmit=${logIn} onClose=${onClose}>
       <p class="soft">${SCHEMES[scheme]}</p>

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use ringkeeper_state::access::{Action, Enforcer, Port, Requester};
+use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_wire::base::Id;
 
 use super::{Control, Failure, Unanswered};
@@ -44,6 +45,11 @@ impl Control {
 }
 
 impl CallerAccess {
+    /// Passes every ACL and every rule.
+    pub(super) fn unrestricted() -> CallerAccess {
+        CallerAccess { enforcer: None, ids: vec![Id::new(SUPER, "")], address: Ipv4Addr::UNSPECIFIED.into() }
+    }
+
     /// Runs `check` for this caller. Without an access file, every check passes.
     fn passes(&self, check: impl FnOnce(&Enforcer, &Requester<'_>) -> bool) -> bool {
         self.enforcer.as_ref().is_none_or(|it| check(it, &Requester { ids: &self.ids, address: self.address }))

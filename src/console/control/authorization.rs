@@ -1,93 +1,24 @@
-//! Authorizes HTTP requests (parity AD-12 to AD-14). There are two checks, and some routes use both:
-//!
-//! - To see znodes or paths, a caller needs the login or certificate that a ZooKeeper client would need
-//!   (`require_data_access`).
-//! - For a privileged command, such as `snapshot` or `restore`, a caller needs all permissions on `/` (`Authorised`).
-//!
-//! On most ensembles the root is open to the world, and `snapshot` hands out every znode, whatever its own ACL says. So
-//! an open root, or `skipACL`, is enough only for a caller on this host, unless `ringkeeper.adminOpenToWorld` is set.
-//!
-//! If there are access rules, a privileged command also needs all permissions from the rule for `/`.
+//! Finds out who sends an HTTP request, and what a client with the same identities could do.
 
 use std::net::IpAddr;
 
-use axum::extract::{FromRequestParts, Request, State};
+use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::http::uri::Authority;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_auth::tls::ClientAuth;
-use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::{Audited, Outcome, SurveyKind};
-use ringkeeper_state::tree::acl::{SUPER, permits};
-use ringkeeper_state::tree::auth::{AuthRules, digest_ids, sasl_ids, x509_ids};
-use ringkeeper_wire::base::{Acl, Id, Perms};
+use ringkeeper_state::tree::acl::SUPER;
+use ringkeeper_state::tree::auth::{digest_ids, sasl_ids, x509_ids};
+use ringkeeper_wire::base::Id;
 use ringkeeper_zab::View;
 
-use super::access::{ALL_ACTIONS, CallerAccess, Recording};
+use super::access::CallerAccess;
 use super::origin::{self, FORWARDED_FOR};
 use super::sasl::KerberosUser;
 use super::{Caller, Control, Failure};
-
-/// An extractor for handlers that only authorised callers may reach. Others get 401 or 403.
-pub struct Authorised {
-    /// Where the request came from, for the log.
-    pub address: IpAddr,
-}
-
-impl FromRequestParts<Control> for Authorised {
-    type Rejection = Failure;
-
-    async fn from_request_parts(request: &mut Parts, control: &Control) -> Result<Authorised, Failure> {
-        Authorised::check(request, control, Recording::On).await
-    }
-}
-
-impl Authorised {
-    /// `recording` says whether a refusal by an access rule is listed by `ringkeeper access refusals`.
-    pub(crate) async fn check(request: &Parts, control: &Control, recording: Recording) -> Result<Authorised, Failure> {
-        let ids = control.identify(request)?;
-        let access = control.access_of_request(request).await?;
-        access.check_password()?;
-        let root = control
-            .machines
-            .shard(|shard, _, _| shard.tree().get("/").expect("every tree has a root").acl().to_vec())
-            .await?;
-        if !has_all_permissions(&root, &ids, &control.auth) {
-            return Err(Failure::new(StatusCode::FORBIDDEN, "Not authorized"));
-        }
-        let address = Caller::of(request).address.ip();
-        if !(is_local(request)
-            || control.config.http.open_to_world
-            || has_all_permissions_by_identity(root, &ids, &control.auth))
-        {
-            let why = "Not authorized: a root znode that is open to the world admits only callers on the server's own host, \
-                       as localhost or 127.0.0.1. \
-                       Log in as the super user, name the caller in the ACL of /, or set ringkeeper.adminOpenToWorld=true";
-            return Err(Failure::new(StatusCode::FORBIDDEN, why));
-        }
-        if !ALL_ACTIONS.iter().all(|action| access.require(*action, "/", recording).is_ok()) {
-            let why = "Not authorized: the access rules do not give you every permission on /. \
-                       Log in as the super user, or name the caller in the rule of /";
-            return Err(Failure::new(StatusCode::FORBIDDEN, why));
-        }
-        Ok(Authorised { address })
-    }
-}
-
-/// Whether the request comes directly from a program on this host, and not through a proxy. `Host` must be `localhost`
-/// or an IP address. Any other name could belong to a hostile web page that resolves to loopback (DNS rebinding).
-fn is_local(request: &Parts) -> bool {
-    let is_local_name = |host: &HeaderValue| {
-        let Ok(host) = Authority::try_from(host.as_bytes()) else { return false };
-        host.host() == "localhost" || host.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-    };
-    Caller::of(request).address.ip().is_loopback()
-        && !origin::is_proxied(&request.headers)
-        && request.headers.get(header::HOST).is_none_or(is_local_name)
-}
 
 /// Refuses an unknown `Host` on a loopback port, to prevent DNS rebinding.
 pub(super) async fn check_host(State(control): State<Control>, request: Request, next: Next) -> Response {
@@ -145,7 +76,7 @@ impl Control {
     }
 
     /// The access rules for the identities that the caller would have at a client port.
-    async fn access_of_request(&self, request: &Parts) -> Result<CallerAccess, Failure> {
+    pub(super) async fn access_of_request(&self, request: &Parts) -> Result<CallerAccess, Failure> {
         let (mut ids, address) = (self.identify(request).unwrap_or_default(), self.address_of(request));
         let certificate = Caller::of(request).certificate.as_ref().filter(|_| self.shares_client_trust_store());
         ids.retain(|id| id.scheme != "x509");
@@ -154,24 +85,18 @@ impl Control {
         Ok(self.access_of(ids, address).await?)
     }
 
-    /// Fails unless the caller may see znodes and their paths. A request that covers the whole tree passes the actions
-    /// that it needs in `actions_everywhere`. For example, a snapshot needs `Read` in every subtree that has an access
-    /// rule.
-    pub(crate) async fn require_data_access(
-        &self,
-        request: &Parts,
-        actions_everywhere: &[Action],
-    ) -> Result<CallerAccess, Failure> {
-        let access = self.access_of_request(request).await?;
-        if self.identify(request).is_ok_and(|ids| ids.iter().any(|id| id.scheme == SUPER)) {
+    /// The access with which the caller sees paths. Fails if the client port would not admit the caller.
+    pub(super) async fn require_data_access(&self, request: &Parts) -> Result<CallerAccess, Failure> {
+        if let Some(access) = self.unrestricted_access(request) {
             return Ok(access);
         }
+        let access = self.access_of_request(request).await?;
         let with_hint =
             |why: Failure| Failure::new(why.status, format!("{} (Authorization: digest super:PASSWORD)", why.error));
         self.require_client_login(&access)
             .await
             .map_err(|why| if why.status == StatusCode::FORBIDDEN { with_hint(why) } else { why })?;
-        access.require_everywhere(actions_everywhere)?;
+        access.check_password()?;
         Ok(access)
     }
 
@@ -229,18 +154,4 @@ impl Control {
             None => Some(Caller::of(request).address.ip()),
         }
     }
-}
-
-fn has_all_permissions(list: &[Acl], ids: &[Id], rules: &AuthRules) -> bool {
-    [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN]
-        .iter()
-        .all(|one| permits(list, ids, *one, rules))
-}
-
-/// Whether the caller has all permissions by its own identities, and not through `world`.
-fn has_all_permissions_by_identity(mut list: Vec<Acl>, ids: &[Id], rules: &AuthRules) -> bool {
-    list.retain(|entry| entry.id.scheme != "world");
-    let strict = AuthRules { skip_acl: false, ..rules.clone() };
-    // `permits` treats an empty ACL as open to all, so a list that had only `world` entries must be refused here.
-    ids.iter().any(|id| id.scheme == SUPER) || (!list.is_empty() && has_all_permissions(&list, ids, &strict))
 }

@@ -41,7 +41,7 @@ impl Control {
         limiter: &RateLimiter,
         refusals: Counter,
     ) -> Result<Permit, CodedFailure> {
-        let is_super = self.identify(request)?.iter().any(|id| id.scheme == SUPER);
+        let is_super = self.identify(request).is_ok_and(|ids| ids.iter().any(|id| id.scheme == SUPER));
         let interval_ms = if is_super { 0 } else { self.config.http.rate_interval_ms };
         let permit = limiter.acquire(Duration::from_millis(interval_ms)).await;
         if permit.is_err() {

@@ -9,17 +9,13 @@ use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::SurveyKind;
 use serde_json::{Value, json};
 
-use super::access::ALL_ACTIONS;
-use super::{Authorised, CodedFailure, Control, Failure, backup, commands};
+use super::access::{ALL_ACTIONS, Recording};
+use super::{CodedFailure, Control, Failure, backup, commands};
 use crate::end_session::wait_as_json;
 use crate::members::admin_ports;
 
-pub(super) async fn show(
-    State(control): State<Control>,
-    _: Authorised,
-    request: Parts,
-) -> Result<Json<Value>, Failure> {
-    control.require_data_access(&request, &[Action::Read]).await?;
+pub(super) async fn show(State(control): State<Control>, request: Parts) -> Result<Json<Value>, Failure> {
+    control.require_operator(&request, &[Action::Read], Recording::On).await?;
     let (config, report) = (&control.config, control.machines.survey(SurveyKind::Host).await?);
     let facts = control.machines.replica(|replica, now, _| {
         // Right after an election, a follower's or observer's last proposal is still from the old epoch. Its
@@ -64,12 +60,11 @@ pub(super) struct Room {
 
 pub(super) async fn free_disk_space(
     State(control): State<Control>,
-    _: Authorised,
     Query(needed): Query<Room>,
     request: Parts,
 ) -> Result<Json<Value>, CodedFailure> {
     commands::reject_cross_site(&request)?;
-    control.require_data_access(&request, ALL_ACTIONS).await?;
+    control.require_operator(&request, ALL_ACTIONS, Recording::On).await?;
     if !control.config.http.restore_enabled {
         return Err(backup::disabled_error("admin.restore.enabled"));
     }

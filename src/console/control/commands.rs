@@ -1,11 +1,12 @@
 //! Implements the commands of Apache's AdminServer: their table, authorization and dispatch (parity 8).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::body::{Body, to_bytes};
-use axum::extract::{FromRequestParts, Query, Request, State};
+use axum::extract::{Query, Request, State};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
@@ -22,8 +23,9 @@ use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use super::access::ALL_ACTIONS;
-use super::{Authorised, CodedFailure, Control, Failure, backup, jackson};
+use super::access::{ALL_ACTIONS, Recording};
+use super::visibility::prefix;
+use super::{CodedFailure, Control, Failure, backup, jackson};
 
 /// One AdminServer command, served at `/commands/NAME` by default.
 pub struct Command {
@@ -41,6 +43,8 @@ enum Handler {
     Show(SurveyKind, fn(&Report) -> Value),
     /// Like `Show`, for an answer that grows with the number of clients.
     List(SurveyKind, fn(&Report) -> Value),
+    /// Like `List`, for an answer with paths. The function leaves out those that its second argument refuses.
+    Paths(SurveyKind, fn(&Report, &dyn Fn(&str) -> bool) -> Value),
     InitialConfiguration,
     LastSnapshot,
     Restore,
@@ -62,7 +66,7 @@ const fn post(names: &'static [&'static str], handler: Handler, help: &'static s
     Command { method: "POST", ..get(names, handler, help) }
 }
 
-use Handler::{List, Show};
+use Handler::{List, Paths, Show};
 use SurveyKind::Host;
 
 /// Every command, by name.
@@ -72,7 +76,7 @@ pub static COMMANDS: &[Command] = &[
     get(&["connection_stat_reset", "crst"], Show(SurveyKind::ResetConnections { secure: false }, fields::nothing), "clears the counters of the connections at clientPort"),
     get(&["connections", "cons"], List(SurveyKind::AllConnections, fields::connections), "every connection, with its session and counters"),
     get(&["dirs"], Show(Host, fields::dirs), "disk usage of snapshots and journal, in bytes"),
-    get(&["dump"], List(SurveyKind::Dump, fields::dump), "sessions by expiry time, and ephemeral znodes by session"),
+    get(&["dump"], Paths(SurveyKind::Dump, fields::dump), "sessions by expiry time, and ephemeral znodes by session"),
     get_even_if_not_serving(&["environment", "env", "envi"], Show(Host, fields::environment), "version, host, user and memory"),
     get_even_if_not_serving(&["get_trace_mask", "gtmk"], Show(Host, fields::trace_mask), "the trace mask"),
     get(&["hash"], Show(Host, fields::hash), "recent digests of the tree, one per 128 zxids"),
@@ -83,26 +87,26 @@ pub static COMMANDS: &[Command] = &[
     get_even_if_not_serving(&["monitor", "mntr"], Show(SurveyKind::Metrics, fields::monitor), "the metrics of the four-letter word mntr"),
     get(&["observer_connection_stat_reset", "orst"], Show(SurveyKind::Observers { reset: true }, fields::nothing), "clears the counters of the observers' connections"),
     get(&["observers", "obsr"], Show(SurveyKind::Observers { reset: false }, fields::observers), "the observers that replicate from this server"),
-    post(&["restore", "rest"], Handler::Restore, "replaces all data with the snapshot in the request body; needs authorization"),
+    post(&["restore", "rest"], Handler::Restore, "replaces all data with the snapshot in the request body; needs an operator"),
     get(&["ruok"], Show(Host, fields::nothing), "reports no error if the server is serving"),
     get(&["server_stats", "srvr"], Show(SurveyKind::Totals, fields::server_stats), "role, zxid, latencies and counts"),
     get_even_if_not_serving(&["set_trace_mask", "stmk"], Handler::SetTraceMask, "sets the trace mask to ?traceMask=N; has no effect on logging"),
-    post(&["shed_connections", "shed"], Handler::Shed, "closes N % of the client connections; the body is {\"percentage\": N}; needs authorization"),
-    get(&["snapshot", "snap"], Handler::Snapshot, "writes a snapshot and sends it; ?streaming=false only writes, ?onDisk=false only sends; needs authorization"),
+    post(&["shed_connections", "shed"], Handler::Shed, "closes N % of the client connections; the body is {\"percentage\": N}; needs an operator"),
+    get(&["snapshot", "snap"], Handler::Snapshot, "writes a snapshot and sends it; ?streaming=false only writes, ?onDisk=false only sends; needs an operator"),
     get(&["stat_reset", "srst"], Show(SurveyKind::ResetServer, fields::nothing), "clears latencies, counters and summaries"),
     get(&["stats", "stat"], List(SurveyKind::AllConnections, fields::stats), "server_stats, and every connection in brief"),
     get_even_if_not_serving(&["system_properties", "sysp"], Handler::SystemProperties, "the settings that are system properties in Java, as read at startup and without secrets"),
     get(&["voting_view"], Show(Host, fields::voting_view), "the voters and their addresses"),
     get(&["watch_summary", "wchs"], List(SurveyKind::WatchSummary, fields::watch_summary), "counts of data watches, watched paths and watching connections"),
-    get(&["watches", "wchc"], List(SurveyKind::Watches, fields::watches), "watched paths by session"),
-    get(&["watches_by_path", "wchp"], List(SurveyKind::Watches, fields::watches_by_path), "watching sessions by path"),
+    get(&["watches", "wchc"], Paths(SurveyKind::Watches, fields::watches), "watched paths by session"),
+    get(&["watches_by_path", "wchp"], Paths(SurveyKind::Watches, fields::watches_by_path), "watching sessions by path"),
     get_even_if_not_serving(&["zabstate"], Show(Host, fields::zab_state), "the current Zab phase, and whether the server votes"),
 ];
 
 /// Handles every request to the admin port that matches no route. Like Apache, answers most errors with status 200
 /// (parity AD-08).
 pub(super) async fn serve(State(control): State<Control>, request: Request) -> Response {
-    let (mut request, body) = request.into_parts();
+    let (request, body) = request.into_parts();
     let (root, uri) = (&control.config.http.command_url, request.uri.clone());
     let name = match uri.path().strip_prefix(root) {
         Some("" | "/") => return index(root),
@@ -123,7 +127,7 @@ pub(super) async fn serve(State(control): State<Control>, request: Request) -> R
         let failure = Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("The command takes {}", command.method));
         return ([(header::ALLOW, command.method)], failed(name, failure)).into_response();
     }
-    let answer = match authorize(command, &mut request, &control).await {
+    let answer = match authorize(command, &request, &control).await {
         Ok(()) => run(command, &request, body, &control).await.map_err(|failure| failed(command.names[0], failure)),
         Err(failure) => Err(failed(name, failure)),
     };
@@ -147,33 +151,40 @@ pub(super) fn reject_cross_site(request: &Parts) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks that the command may run. `Authorised` requires all permissions on `/`. `require_data_access` requires the
-/// login that a client would need, and that the access rules allow the given actions in every subtree.
-async fn authorize(command: &Command, request: &mut Parts, control: &Control) -> Result<(), Failure> {
+async fn authorize(command: &Command, request: &Parts, control: &Control) -> Result<(), Failure> {
     // Some commands reset counters on a GET, and any web page can make a browser send a GET.
     reject_cross_site(request)?;
     if command.needs_serving && !control.machines.replica(|replica, _, _| replica.is_serving()).await? {
         return Err(Failure::new(StatusCode::OK, "This ZooKeeper instance is not currently serving requests"));
     }
-    if matches!(command.handler, Handler::Restore | Handler::Shed | Handler::Snapshot) {
-        Authorised::from_request_parts(request, control).await?;
-    }
-    match command.handler {
-        Handler::Restore => control.require_data_access(request, ALL_ACTIONS).await.map(drop),
-        Handler::Snapshot => control.require_data_access(request, &[Action::Read]).await.map(drop),
-        // These answers reveal the paths of all sessions' ephemerals and watches.
-        List(SurveyKind::Dump | SurveyKind::Watches, _) => {
-            control.require_data_access(request, &[Action::Read]).await?.check_password()
-        }
-        _ => Ok(()),
-    }
+    let actions_everywhere = match command.handler {
+        Handler::Restore => ALL_ACTIONS,
+        Handler::Snapshot => &[Action::Read],
+        Handler::Shed => &[],
+        _ => return Ok(()),
+    };
+    control.require_operator(request, actions_everywhere, Recording::On).await.map(drop)
 }
 
 async fn run(command: &Command, request: &Parts, body: Body, control: &Control) -> Result<Response, CodedFailure> {
     let name = command.names[0];
     let fields = match command.handler {
         Show(kind, fields) => fields(&*control.machines.survey(kind).await?),
-        List(kind, fields) => return Ok(list(name, kind, fields, control).await?),
+        List(kind, fields) => {
+            let (report, permit) = survey_for_list(kind, control).await?;
+            return Ok(list(name, move || fields(&report), permit).await);
+        }
+        Paths(kind, fields) => {
+            let access = control.require_data_access(request).await?;
+            let (report, permit) = survey_for_list(kind, control).await?;
+            let listed = report.clone();
+            let prefixes = super::aside(move || {
+                let prefixes = BTreeSet::from_iter(fields::listed_paths(&listed).map(prefix));
+                prefixes.into_iter().map(str::to_owned).collect()
+            });
+            let visibility = control.visibility(&access, prefixes.await).await?;
+            return Ok(list(name, move || fields(&report, &|path| visibility.shows(path)), permit).await);
+        }
         Handler::InitialConfiguration => json!({ "initial_configuration": control.config.text_without_secrets() }),
         Handler::LastSnapshot => last_snapshot(control).await?,
         Handler::Restore => {
@@ -236,13 +247,8 @@ impl AsRef<[u8]> for LongAnswer {
     }
 }
 
-/// A list may take seconds to format, and much memory. So another thread formats it, and few lists exist at a time.
-async fn list(
-    name: &'static str,
-    kind: SurveyKind,
-    fields: fn(&Report) -> Value,
-    control: &Control,
-) -> Result<Response, Failure> {
+/// A list may take much memory, so only few exist at a time. The permit counts this one.
+async fn survey_for_list(kind: SurveyKind, control: &Control) -> Result<(Arc<Report>, OwnedSemaphorePermit), Failure> {
     let Ok(Ok(permit)) =
         timeout(Duration::from_millis(limits::MACHINE_CALL_MS), control.lists.clone().acquire_owned()).await
     else {
@@ -258,16 +264,21 @@ async fn list(
             "The list does not fit into ringkeeper.clientMemoryMb",
         ));
     }
-    Ok(answer(
-        super::aside(move || match text(name, fields(&report)) {
-            // Only a long text keeps its permit while it is sent.
-            text if text.len() > limits::HTTP_SHORT_LIST_BYTES => {
-                Bytes::from_owner(LongAnswer { text, _permit: permit })
-            }
-            text => text.into(),
-        })
-        .await,
-    ))
+    Ok((report, permit))
+}
+
+/// A list may take seconds to format, so another thread does that.
+async fn list(
+    name: &'static str,
+    fields: impl FnOnce() -> Value + Send + 'static,
+    permit: OwnedSemaphorePermit,
+) -> Response {
+    let body = super::aside(move || match text(name, fields()) {
+        // Only a long text keeps its permit while it is sent.
+        text if text.len() > limits::HTTP_SHORT_LIST_BYTES => Bytes::from_owner(LongAnswer { text, _permit: permit }),
+        text => text.into(),
+    });
+    answer(body.await)
 }
 
 async fn last_snapshot(control: &Control) -> Result<Value, Failure> {

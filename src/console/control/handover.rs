@@ -5,13 +5,15 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use ringkeeper_client::codes::Code;
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::phrases::{ASK_THE_LEADER, NO_LEADER};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{Authorised, CodedFailure, Control, Failure};
+use super::access::Recording;
+use super::{CodedFailure, Control, Failure};
 
 /// How long to wait for the new leader. The members abandon a failed handover well before this.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,9 +26,10 @@ pub(super) struct HandoverQuery {
 
 pub(super) async fn run(
     State(control): State<Control>,
-    _: Authorised,
     Query(query): Query<HandoverQuery>,
+    request: Parts,
 ) -> Result<Json<Value>, CodedFailure> {
+    control.require_operator(&request, &[], Recording::On).await?;
     let conflict = |why: String| Failure::new(StatusCode::CONFLICT, why);
     // The current leader, and whether that is this server.
     let leadership = || control.machines.replica(|replica, _, _| (replica.leader(), replica.leads()));

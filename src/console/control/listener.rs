@@ -21,6 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use ringkeeper_auth::tls;
 use ringkeeper_state::mail::metrics::{Counter, Limit};
+use ringkeeper_sys::admin_key;
 use ringkeeper_sys::socket::has_ended;
 use ringkeeper_wire::base::limits;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -57,6 +58,8 @@ pub struct HttpListener {
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub address: SocketAddr,
+    /// Whether the connection begins on this host. A proxy may still have forwarded it.
+    pub is_local: bool,
     pub is_tls: bool,
     /// The subject of the caller's verified client certificate.
     pub certificate: Option<String>,
@@ -217,6 +220,7 @@ async fn detect_protocol(
     is_busy: BusyFlag,
     port: Arc<Port>,
 ) -> io::Result<()> {
+    let is_local = admin_key::is_local(locked(&stream).local_addr()?, address);
     let mut first = [0];
     timeout(port.idle, poll_fn(|cx| locked(&stream).poll_peek(cx, &mut ReadBuf::new(&mut first)))).await??;
     let socket = Arc::downgrade(&stream);
@@ -239,6 +243,7 @@ async fn detect_protocol(
                 stream,
                 Caller {
                     address,
+                    is_local,
                     is_tls: true,
                     certificate: peer_certificate.and_then(|facts| facts.identity),
                     socket,
@@ -253,7 +258,7 @@ async fn detect_protocol(
             if keys.is_some() && port.purpose == Purpose::Admin {
                 port.machines.count(Counter::InsecureAdminCount).await;
             }
-            serve(stream, Caller { address, is_tls: false, certificate: None, socket }, is_busy, &port).await
+            serve(stream, Caller { address, is_local, is_tls: false, certificate: None, socket }, is_busy, &port).await
         }
     }
 }

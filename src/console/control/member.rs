@@ -80,6 +80,7 @@ pub(super) async fn show(
         "login_problems": Vec::from_iter(ringkeeper_machines::admin::logins::problems(&replica.host)),
         "login": mechanism.map(|it| if it.keytab().is_some() { "kerberos" } else { "sasl" }),
         "principal": mechanism.and_then(|it| it.keytab()?.principal.as_ref()),
+        "key_file": (*control.admin_key).as_ref().and_then(|key| key.file.to_str()),
         "has_session": has_session,
         "tuning": Map::from_iter(tuning.map(|it| (it.key.clone(), it.served_value().into()))),
     })))

@@ -4,7 +4,9 @@
 //!   listener.rs       ports, TLS, and the limits of a connection
 //!   routes.rs         the table of paths
 //!   commands.rs       the table of the AdminServer's commands
-//!   authorization.rs  who may read data, and who may change something
+//!   authorization.rs  the identities of a caller
+//!   operator.rs       who may do more than a client
+//!   visibility.rs     which paths a caller may see in a list
 //!   access.rs         the access rules for one request
 //!   sasl.rs           Kerberos tickets and SASL passwords
 //!   origin.rs         the host name that a request used, and proxies
@@ -29,6 +31,7 @@ mod jackson;
 mod listener;
 mod machines;
 mod member;
+mod operator;
 pub(crate) mod origin;
 mod pace;
 mod probes;
@@ -39,6 +42,7 @@ pub(crate) mod sasl;
 mod scrape;
 mod slow;
 mod transactions;
+pub(crate) mod visibility;
 mod words;
 pub(crate) mod znode_limits;
 
@@ -46,7 +50,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use authorization::Authorised;
 use axum::Router;
 pub use commands::{COMMANDS, Command};
 pub(crate) use failure::CodedFailure;
@@ -69,6 +72,8 @@ pub struct Control {
     /// The configuration at startup, including secrets. The member list may have changed since.
     pub config: Arc<Config>,
     pub auth: Arc<AuthRules>,
+    /// `None` without an admin port, or if the key could not be stored.
+    admin_key: Arc<Option<operator::AdminKey>>,
     sasl: Arc<sasl::SaslLogins>,
     scrapes: Arc<scrape::Scrapes>,
     /// Finds the znodes that are close to a size or counter limit.
@@ -97,21 +102,11 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 }
 
 /// Starts the thread, which lives as long as the process. It answers probes while the server still reads its data.
-/// `pages` builds additional routes for the admin port.
+/// `pages` builds additional routes for the admin port. The thread also answers the four-letter words in `words`.
+/// The data directory must be locked.
 ///
 /// Fails if the thread or its runtime cannot be created, or if the keytab cannot be used.
 pub fn start(
-    listeners: Vec<HttpListener>,
-    machines: Machines,
-    config: &Config,
-    auth: AuthRules,
-    pages: impl Fn(&Control) -> Router,
-) -> io::Result<()> {
-    start_with_words(listeners, machines, &ListWords::default(), config, auth, pages)
-}
-
-/// Like [`start`]. The thread also answers the four-letter words that are submitted to `words`.
-pub fn start_with_words(
     listeners: Vec<HttpListener>,
     machines: Machines,
     words: &ListWords,
@@ -119,7 +114,10 @@ pub fn start_with_words(
     auth: AuthRules,
     pages: impl Fn(&Control) -> Router,
 ) -> io::Result<()> {
+    let admin_port =
+        listeners.iter().find(|it| it.purpose == Purpose::Admin).and_then(|it| it.listener.local_addr().ok());
     let control = Control {
+        admin_key: Arc::new(admin_port.and_then(|port| operator::AdminKey::create(&config.journal.data_dir, port))),
         machines,
         config: Arc::new(config.clone()),
         auth: Arc::new(auth),

@@ -3,10 +3,12 @@
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use ringkeeper_state::mail::MissingWrites;
 use serde_json::{Value, json};
 
-use super::{Authorised, Control, Failure};
+use super::access::Recording;
+use super::{Control, Failure};
 
 #[derive(serde::Deserialize)]
 pub(super) struct RejoinQuery {
@@ -20,9 +22,10 @@ pub(super) fn to_json(missing: Option<MissingWrites>) -> Value {
 /// Another member than `server` changes nothing, and answers with its own id.
 pub(super) async fn run(
     State(control): State<Control>,
-    _: Authorised,
     Query(query): Query<RejoinQuery>,
+    request: Parts,
 ) -> Result<Json<Value>, Failure> {
+    control.require_operator(&request, &[], Recording::On).await?;
     let Some(ensemble) = &control.config.ensemble else {
         return Err(Failure::new(StatusCode::CONFLICT, "this server is standalone, so it has no ensemble to rejoin"));
     };

@@ -41,15 +41,15 @@ pub static ROUTES: &[Route] = &[
     on_every_port("/readyz", || get(probes::ready), "readiness: 200 if the server is in a quorum, has caught up and its disk responds, else 503; the JSON body gives the reason"),
     on_every_port("/ready", || get(probes::ready_as_keeper), "readiness, in ClickHouse Keeper's JSON format"),
     admin("GET", "/member", || get(super::member::show), "this server's id, client ports, version and zxid, and its list of members; with ?session=0x... also whether that session exists; needs no quorum"),
-    admin("POST", "/handover", || axum::routing::post(super::handover::run), "transfers leadership from this server to another member, chosen with ?to=ID; clients normally stay connected; needs authorization"),
-    admin("POST", "/rejoin", || axum::routing::post(super::rejoin::run), "for `ringkeeper rejoin`: if this is the member ?server=ID and has writes that the ensemble lacks, it sets its files aside and copies the leader's data; needs authorization"),
+    admin("POST", "/handover", || axum::routing::post(super::handover::run), "transfers leadership from this server to another member, chosen with ?to=ID; clients normally stay connected; needs an operator"),
+    admin("POST", "/rejoin", || axum::routing::post(super::rejoin::run), "for `ringkeeper rejoin`: if this is the member ?server=ID and has writes that the ensemble lacks, it sets its files aside and copies the leader's data; needs an operator"),
     admin("POST", "/end-session", || axum::routing::post(crate::end_session::from_cli), "ends the session ?session=0x..., on whichever member it is connected to; waits until its client has given up its locks, unless &now=true; needs the super user"),
-    admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage; needs authorization"),
-    admin("GET", "/access/refusals", || get(crate::refusals::from_cli), "for `ringkeeper access refusals`: the clients that this server's access rules have refused, or would refuse in report mode; needs authorization"),
-    admin("GET", "/access/evidence", || get(crate::evidence::show), "for `ringkeeper access suggest`: this server's access rules and all that it has recorded; needs the super user if that includes password hashes"),
-    admin("GET", "/backup/source", || get(backup_source::show), "for `ringkeeper backup`: this server's role and zxid, and the admin ports of the other members; needs authorization"),
-    admin("POST", "/backup/room", || axum::routing::post(backup_source::free_disk_space), "for `ringkeeper backup restore`: purges old files until a backup of ?bytes=N fits the disk; needs authorization"),
-    admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions after ?after=ZXID; needs authorization"),
+    admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage"),
+    admin("GET", "/access/refusals", || get(crate::refusals::from_cli), "for `ringkeeper access refusals`: the clients that this server's access rules have refused, or would refuse in report mode; needs an operator"),
+    admin("GET", "/access/evidence", || get(crate::evidence::show), "for `ringkeeper access suggest`: this server's access rules and all that it has recorded; needs an operator, and the super user if that includes password hashes"),
+    admin("GET", "/backup/source", || get(backup_source::show), "for `ringkeeper backup`: this server's role and zxid, and the admin ports of the other members; needs an operator"),
+    admin("POST", "/backup/room", || axum::routing::post(backup_source::free_disk_space), "for `ringkeeper backup restore`: purges old files until a backup of ?bytes=N fits the disk; needs an operator"),
+    admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions after ?after=ZXID; needs an operator"),
 ];
 
 pub(super) fn router(purpose: Purpose, control: &Control) -> Router {

@@ -4,10 +4,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
 pub use ringkeeper_client::SlowRequest;
-use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::{STAGES, Slow};
 
-use super::{Authorised, Control, Failure, Machines, Unanswered};
+use super::visibility::prefix;
+use super::{Control, Failure, Machines, Unanswered};
 
 /// The slow requests, newest first. Their paths are not filtered by ACLs.
 pub async fn slow_requests(machines: &Machines) -> Result<Vec<SlowRequest>, Unanswered> {
@@ -26,17 +26,25 @@ pub async fn slow_requests(machines: &Machines) -> Result<Vec<SlowRequest>, Unan
     Ok(machines.replica(|replica, _, _| replica.slow_requests()).await?.iter().rev().map(shown).collect())
 }
 
-/// `Authorised` admits only callers with all permissions on `/`. A request is listed without its path if the caller
-/// lacks the login that clients need, or if the access rules (`ringkeeper.accessFile`) forbid reading that path.
-pub(super) async fn list(
-    State(control): State<Control>,
-    _: Authorised,
-    request: Parts,
-) -> Result<Json<Vec<SlowRequest>>, Failure> {
+/// A request is listed without its path if the caller may not see that path.
+pub(super) async fn list(State(control): State<Control>, request: Parts) -> Result<Json<Vec<SlowRequest>>, Failure> {
     let mut requests = slow_requests(&control.machines).await?;
-    let access = control.require_data_access(&request, &[]).await;
-    for slow in &mut requests {
-        slow.path.take_if(|path| !access.as_ref().is_ok_and(|it| it.allows(Action::Read, path)));
+    if control.unrestricted_access(&request).is_some() {
+        return Ok(Json(requests));
     }
+    let Ok(access) = control.require_data_access(&request).await else {
+        return Ok(Json(requests.into_iter().map(|it| SlowRequest { path: None, ..it }).collect()));
+    };
+    // If the parent has been deleted since, nothing shows whether its ACL has hidden the path.
+    let mut requests = control
+        .machines
+        .shard(move |shard, _, _| {
+            requests.iter_mut().for_each(|it| drop(it.path.take_if(|path| shard.tree().guards(path).is_none())));
+            requests
+        })
+        .await?;
+    let prefixes = requests.iter().filter_map(|it| Some(prefix(it.path.as_ref()?).to_owned())).collect();
+    let visibility = control.visibility(&access, prefixes).await?;
+    requests.iter_mut().for_each(|it| drop(it.path.take_if(|path| !visibility.shows(path))));
     Ok(Json(requests))
 }

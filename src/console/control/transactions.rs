@@ -26,7 +26,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::extract::{FromRequestParts, Query, State};
+use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{AppendHeaders, IntoResponse, Response};
@@ -43,8 +43,9 @@ use rustix::fs::{Advice, fadvise};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::access::Recording;
 use super::commands::{LongAnswer, reject_cross_site};
-use super::{Authorised, CodedFailure, Control, Failure, aside, backup, forgetting};
+use super::{Caller, CodedFailure, Control, Failure, aside, backup, forgetting};
 use crate::locked;
 
 /// An answer ends with the record that makes it longer than this.
@@ -140,8 +141,8 @@ struct After {
     checksum: bool,
 }
 
-pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> Result<Response, CodedFailure> {
-    let address = match admit(&mut request, &control).await {
+pub(super) async fn list(State(control): State<Control>, request: Parts) -> Result<Response, CodedFailure> {
+    let address = match admit(&request, &control).await {
         Ok(address) => address,
         Err(failure) => {
             control.audit(&request, AUDIT_OPERATION, Outcome::Failure).await;
@@ -158,7 +159,7 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
     let ensemble = readable.ensemble.clone().map(|id| ("ensemble", id));
     let (body, last) = match through > after {
         true => {
-            let reader = Reader { address, ids: control.identify(&request)?, journal, after };
+            let reader = Reader { address, ids: control.identify(&request).unwrap_or_default(), journal, after };
             read_next_records(reader, readable, &request, &control).await?
         }
         false => (Bytes::new(), after),
@@ -198,14 +199,13 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
     Ok((AppendHeaders(headers.chain(omitted_checksum)), body).into_response())
 }
 
-async fn admit(request: &mut Parts, control: &Control) -> Result<IpAddr, CodedFailure> {
+async fn admit(request: &Parts, control: &Control) -> Result<IpAddr, CodedFailure> {
     reject_cross_site(request)?;
-    let caller = Authorised::from_request_parts(request, control).await?;
-    control.require_data_access(request, &[Action::Read]).await?;
+    control.require_operator(request, &[Action::Read], Recording::On).await?;
     if !control.config.http.snapshot_enabled {
         return Err(backup::disabled_error("admin.snapshot.enabled"));
     }
-    Ok(caller.address)
+    Ok(Caller::of(request).address.ip())
 }
 
 /// Reads the next transactions from the journal, starting at the caller's bookmark if there is one. Returns the

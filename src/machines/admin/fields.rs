@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_state::mail::{ConnReport, MemberReport, Report, Service, Sizes};
-use ringkeeper_wire::base::PeerAddress;
+use ringkeeper_wire::base::{PeerAddress, SessionId};
 use ringkeeper_wire::codec::txn::DIGEST_VERSION;
 use ringkeeper_zab::View;
 use serde_json::{Map, Value, json};
@@ -126,7 +126,22 @@ pub fn dirs(report: &Report) -> Value {
     json!({ "datadir_size": host.data_dir_size_bytes, "logdir_size": host.log_dir_size_bytes })
 }
 
-pub fn dump(report: &Report) -> Value {
+/// All paths that [`dump`], [`watches`] and [`watches_by_path`] can show.
+pub fn listed_paths(report: &Report) -> impl Iterator<Item = &str> {
+    let ephemerals = report.shards.iter().flat_map(|shard| &shard.tree).flat_map(|tree| &tree.ephemerals);
+    let watches = report.shards.iter().flat_map(|shard| &shard.watches);
+    ephemerals.chain(watches).flat_map(|(_, paths)| paths).map(|path| &**path)
+}
+
+fn paths_by_session<'a>(
+    sessions: impl Iterator<Item = &'a (SessionId, Vec<Box<str>>)>,
+    shows: &dyn Fn(&str) -> bool,
+) -> BTreeMap<i64, Vec<&'a str>> {
+    let shown = |paths: &'a [Box<str>]| paths.iter().map(|path| &**path).filter(|path| shows(path)).collect();
+    sessions.map(|(session, paths)| (session.0, shown(paths))).collect()
+}
+
+pub fn dump(report: &Report, shows: &dyn Fn(&str) -> bool) -> Value {
     let replica = &report.replica;
     let mut expiry: BTreeMap<u64, Vec<i64>> = BTreeMap::new();
     // Only the leader knows when a session expires.
@@ -135,8 +150,7 @@ pub fn dump(report: &Report) -> Value {
             expiry.entry(*at).or_default().extend(sessions.iter().map(|session| session.0));
         }
     }
-    let ephemerals: BTreeMap<_, _> =
-        Totals::of(report).tree.ephemerals.iter().map(|(session, paths)| (session.0, paths)).collect();
+    let ephemerals = paths_by_session(Totals::of(report).tree.ephemerals.iter(), shows);
     json!({ "expiry_time_to_session_ids": expiry, "session_id_to_ephemeral_paths": ephemerals })
 }
 
@@ -167,16 +181,15 @@ pub fn monitor(report: &Report) -> Value {
     fields.into()
 }
 
-pub fn watches(report: &Report) -> Value {
-    let watches = report.shards.iter().flat_map(|shard| &shard.watches);
-    let by_session: BTreeMap<_, _> = watches.map(|(session, paths)| (session.0, paths)).collect();
+pub fn watches(report: &Report, shows: &dyn Fn(&str) -> bool) -> Value {
+    let by_session = paths_by_session(report.shards.iter().flat_map(|shard| &shard.watches), shows);
     json!({ "session_id_to_watched_paths": by_session })
 }
 
-pub fn watches_by_path(report: &Report) -> Value {
+pub fn watches_by_path(report: &Report, shows: &dyn Fn(&str) -> bool) -> Value {
     let mut by_path: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
     for (session, paths) in report.shards.iter().flat_map(|shard| &shard.watches) {
-        paths.iter().for_each(|path| by_path.entry(path).or_default().push(session.0));
+        paths.iter().filter(|path| shows(path)).for_each(|path| by_path.entry(path).or_default().push(session.0));
     }
     json!({ "path_to_session_ids": by_path })
 }

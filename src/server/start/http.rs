@@ -48,7 +48,7 @@ pub(super) fn start(
         }
         listeners.push(bound);
     }
-    control::start_with_words(listeners, machines.clone(), words, config, auth, |control| {
+    control::start(listeners, machines.clone(), words, config, auth, |control| {
         control.follow_history_bounds(bounds.clone());
         ringkeeper_console::router(control, effective.clone())
     })

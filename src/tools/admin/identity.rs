@@ -2,14 +2,16 @@
 //!
 //! Commands often guess the address, so the probe sends no password.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, ToSocketAddrs};
 
+use ringkeeper_client::http::Sender;
 use ringkeeper_client::{Error, Options, http, parse_address};
 use ringkeeper_history::json::parse_hex;
 use ringkeeper_state::mail::MissingWrites;
 use ringkeeper_state::snapshot::Provenance;
+use ringkeeper_sys::socket_owner;
 use ringkeeper_wire::base::{PeerAddress, ServerId, Zxid};
 use ringkeeper_zab::{Member, View};
 use serde_json::Value;
@@ -91,6 +93,8 @@ pub(crate) struct Identity {
     pub foreign_members: Vec<ServerId>,
     /// The acknowledged writes that this server has, and that its leader lacks.
     pub missing_writes: Option<MissingWrites>,
+    /// The file of the admin key, on the server's host.
+    pub key_file: Option<String>,
     pub certificate_problems: Vec<String>,
     /// The settings that affect latency, by key.
     pub tuning: BTreeMap<String, String>,
@@ -113,14 +117,36 @@ pub(crate) fn missing_writes(answer: &Value) -> Option<MissingWrites> {
 impl Identity {
     /// Probes the port with `GET /member`, or with ZooKeeper's AdminServer commands if it does not have that path.
     pub(crate) fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, String> {
-        let anonymous = Options { login: None, ..options.clone() };
-        let route = || match ask::get(&anonymous, admin, "/member")? {
+        let route = || match ask::get(Sender::Anonymous, options, admin, "/member")? {
             answer if answer["ready"].is_boolean() => Ok(Identity::of(&answer, options.tls.is_some())),
             _ => Err(Error::Protocol(format!("{admin} does not serve /member"))),
         };
-        let identity = route_or_commands(route, || Identity::by_commands(&anonymous, admin));
-        let identity = identity.map_err(|error| error.to_string())?;
+        let identity = route_or_commands(route, || Identity::by_commands(options, admin));
+        let mut identity = identity.map_err(|error| error.to_string())?;
+        if identity.claims_ports_of_another_user(&admin.at) {
+            // Without these fields, the port matches no server, so only --admin can select it.
+            identity =
+                Identity { id: None, client_port: None, client_ports: Vec::new(), election_port: None, ..identity };
+        }
         Ok(Identity { list: identity.list.map(|list| replace_wildcard_host(list, &admin.at.host)), ..identity })
+    }
+
+    /// Any user of this host can listen on a free port, and report the ports of somebody else's server.
+    fn claims_ports_of_another_user(&self, admin: &PeerAddress) -> bool {
+        if !http::is_on_this_host(admin) {
+            return false;
+        }
+        let listener_owners = |port: u16| {
+            let addresses = (&*admin.host, port).to_socket_addrs().into_iter().flatten();
+            BTreeSet::from_iter(addresses.filter_map(socket_owner::of_listener))
+        };
+        let mut strangers = listener_owners(admin.port);
+        strangers.retain(|uid| ![0, rustix::process::geteuid().as_raw()].contains(uid));
+        let belongs_to_another = |port: &u16| {
+            let owners = listener_owners(*port);
+            !owners.is_empty() && !strangers.is_subset(&owners)
+        };
+        !strangers.is_empty() && self.client_ports.iter().chain(&self.election_port).any(belongs_to_another)
     }
 
     fn of(answer: &Value, is_tls: bool) -> Identity {
@@ -149,6 +175,7 @@ impl Identity {
             no_quorum_reason: text(&answer["no_quorum_reason"]),
             foreign_members: items("foreign_members").filter_map(server_id).collect(),
             missing_writes: missing_writes(answer),
+            key_file: text(&answer["key_file"]),
             voters_without_data: items("voters_without_data").filter_map(server_id).collect(),
             certificate_problems: items("certificate_problems").filter_map(text).collect(),
             tuning: serde_json::from_value(answer["tuning"].clone()).unwrap_or_default(),
@@ -160,8 +187,8 @@ impl Identity {
     /// Uses ZooKeeper's AdminServer commands, for a server without the route `/member`.
     /// Apache's system properties contain passwords, so only the member list and a size limit are kept from them.
     fn by_commands(options: &Options, admin: &AdminAddress) -> Result<Identity, Error> {
-        let state = ask::get(options, admin, "/commands/zabstate")?;
-        let optional = |target| ask::get(options, admin, target).unwrap_or_default();
+        let state = ask::get(Sender::Anonymous, options, admin, "/commands/zabstate")?;
+        let optional = |target| ask::get(Sender::Anonymous, options, admin, target).unwrap_or_default();
         let properties = optional("/commands/system_properties");
         let lines = properties.as_object().into_iter().flatten().filter_map(|(key, value)| {
             let key = key.strip_prefix("zookeeper.")?;

@@ -76,15 +76,18 @@ impl AdminPorts {
         Ok(AdminPorts { addresses, is_guess: list.is_none() })
     }
 
-    /// Identifies the server at `address`. Fails if it does not answer, or if a guessed port belongs to a server that
-    /// is not in `--server`.
+    /// Identifies the server at `address`. Fails if it does not answer, or if a guessed port does not show that it
+    /// belongs to a server in `--server`.
     pub(crate) fn probe(&self, options: &Options, address: &AdminAddress) -> Result<Identity, String> {
         let identity = Identity::ask(&probe_options(options), address)?;
         match &identity.client_ports[..] {
-            ports @ [port, ..] if self.is_guess && !options.servers.iter().any(|it| ports.contains(&it.port)) => Err(
-                format!("{address} belongs to the server with the client port {port}, which --server does not name"),
-            ),
-            _ => Ok(identity),
+            ports if !self.is_guess || options.servers.iter().any(|it| ports.contains(&it.port)) => Ok(identity),
+            [port, ..] => Err(format!(
+                "{address} belongs to the server with the client port {port}, which --server does not name"
+            )),
+            // Apache ZooKeeper reports no client port while it has no leader, and never a TLS port.
+            [] if options.login.is_none() => Ok(identity),
+            [] => Err(format!("{address} does not show that it belongs to a server in --server, so it gets no login")),
         }
     }
 

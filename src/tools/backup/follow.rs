@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_client::codes::Code;
-use ringkeeper_client::http::Transfer;
+use ringkeeper_client::http::{Otherwise, Sender, Transfer};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_sys::durable;
 use ringkeeper_wire::base::{WallMs, Zxid};
@@ -421,7 +421,8 @@ impl<'a> ContinuousBackup<'a> {
     fn fetch(&self, member: &Member, query: &str) -> Result<Answer, Stop> {
         let (options, target) = (&self.members.options, format!("/backup/transactions?{query}"));
         let failed = |why: io::Error| Stop::Member(why.to_string());
-        let transfer = Transfer::get(options, &member.address, &target, options.connect_timeout);
+        let transfer =
+            Transfer::get(Sender::User(Otherwise::Warn), options, &member.address, &target, options.connect_timeout);
         let mut transfer = transfer.map_err(|why| Stop::Member(why.to_string()))?;
         let head = transfer.head().map_err(failed)?;
         let number = |name| head.header(name).and_then(|value| value.parse::<i64>().ok());

@@ -14,7 +14,7 @@ use ringkeeper_wire::base::{WallMs, Zxid};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::admin::{AdminAddress, AdminPorts, check_without_session, route_or_commands};
+use crate::admin::{AdminAddress, AdminPorts, Identity, check_without_session, route_or_commands};
 use crate::end_session::EndWait;
 use crate::error::{CommandError, Explain, Outcome};
 
@@ -334,10 +334,22 @@ impl Members {
     }
 
     fn ask_reported(&self, id: i64, address: &str) -> Result<Member, Fault> {
+        let unknown = || Fault {
+            why: format!("the admin port of member {id} is not known (add it to --admin)"),
+            is_unreachable: false,
+        };
+        // The reporting member may have guessed the port, so it gets the login only if it is that member's.
+        if self.options.login.is_some() {
+            let identity = AdminAddress::parse(address).and_then(|it| Identity::ask(&self.options, &it));
+            let identity =
+                identity.map_err(|why| Fault { why: format!("member {id}: {why}"), is_unreachable: true })?;
+            if identity.id.is_none_or(|it| it.0 != id) {
+                return Err(unknown());
+            }
+        }
         let member = self.ask(address).map_err(|error| Fault::of(&error, format!("member {id}: {error}")))?;
         if member.facts.id != Some(id) || !member.may_belong_to(self.ensemble.as_ref()) {
-            let why = format!("the admin port of member {id} is not known (add it to --admin)");
-            return Err(Fault { why, is_unreachable: false });
+            return Err(unknown());
         }
         Ok(member)
     }

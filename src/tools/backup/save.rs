@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use ringkeeper_client::Options;
 use ringkeeper_client::codes::Code;
-use ringkeeper_client::http::Transfer;
+use ringkeeper_client::http::{Otherwise, Sender, Transfer};
 use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_wire::base::{WallMs, Zxid};
 
@@ -259,7 +259,8 @@ pub(super) fn download_from_any(
 
 fn download(options: &Options, idle_timeout: Duration, member: &Member, output: &mut Output) -> Result<Saved, Fault> {
     let target = format!("{}/snapshot?streaming=true&onDisk=false", member.facts.commands);
-    let mut transfer = Transfer::get(options, &member.address, &target, idle_timeout).map_err(Fault::source)?;
+    let mut transfer = Transfer::get(Sender::User(Otherwise::Warn), options, &member.address, &target, idle_timeout)
+        .map_err(Fault::source)?;
     let head = with_progress(&format!("{member} is taking a snapshot"), || transfer.head());
     let (head, time) = (head.map_err(Fault::source)?, member.time());
     let total = head.header("snapshot_size").and_then(|bytes| bytes.parse::<u64>().ok());

@@ -4,8 +4,8 @@ use std::io::{self, BufReader, ErrorKind, Read};
 use std::time::Duration;
 
 use ringkeeper_client::codes::{self, Code, Coded};
-use ringkeeper_client::http::{self, Transfer};
-use ringkeeper_client::{Error, Login, Options};
+use ringkeeper_client::http::{self, Otherwise, Sender, Transfer};
+use ringkeeper_client::{Error, Options};
 use ringkeeper_history::records::{CONTENT_TYPE, Record};
 use serde::de::DeserializeOwned;
 
@@ -48,17 +48,12 @@ pub(super) fn get<T: DeserializeOwned>(
     let (address, interrupted) =
         (admin.to_string(), |why: io::Error| Kind::Connection.because(format!("{admin}: {why}")).with_code("RK8020"));
     // A quick request first detects a port that hangs or is not HTTP, without waiting for the long timeout.
-    match http::request(&Options { login: None, ..options.clone() }, &address, "GET", "/livez") {
+    match http::request(options, &address, "GET", "/livez") {
         Ok(_) | Err(Error::Login(_)) => {}
         Err(error) => return Err(failed(error).into()),
     }
-    let login = match &options.login {
-        // Build the header for a SASL password here. `http::authorization` would refuse to send it to a server before
-        // 0.6.0, although the history routes of such a server accept it.
-        Some(Login::Sasl(user)) => Some(format!("sasl {}:{}", user.pair().0, user.pair().1)),
-        _ => http::authorization(options, &address, http::Otherwise::Fail).map_err(failed)?,
-    };
-    let mut transfer = Transfer::get_as(login.as_deref(), options, &address, &target, IDLE_TIMEOUT).map_err(failed)?;
+    let sender = Sender::User(Otherwise::Fail);
+    let mut transfer = Transfer::get(sender, options, &address, &target, IDLE_TIMEOUT).map_err(failed)?;
     let head = transfer.head().map_err(interrupted)?;
     let (status, text, code) = match head.status {
         200 if head.header("content-type") == Some(CONTENT_TYPE) => {

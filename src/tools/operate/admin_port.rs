@@ -7,7 +7,7 @@ use ringkeeper_sys::errln;
 use serde_json::Value;
 
 use super::with_progress;
-use crate::admin::{AdminPorts, guess};
+use crate::admin::AdminPorts;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AdminPort {
@@ -45,7 +45,7 @@ impl AdminPort {
         let servers = match &self.admin {
             Some(list) if list.contains(',') => answering(&options, list)?,
             Some(one) => vec![one.clone()],
-            None => vec![guess(&options, &options.servers[0]).to_string()],
+            None => vec![guess_first(&options)?],
         };
         Ok(servers.into_iter().map(move |server| request(&options, &server, method, target)))
     }
@@ -58,9 +58,16 @@ impl AdminPort {
     pub(crate) fn any(&self, options: &Options) -> Result<String, String> {
         match &self.admin {
             Some(list) => Ok(AdminPorts::new(options, Some(list))?.choose(options)?.to_string()),
-            None => Ok(guess(options, &options.servers[0]).to_string()),
+            None => guess_first(options),
         }
     }
+}
+
+/// The admin port of the first `--server`.
+fn guess_first(options: &Options) -> Result<String, String> {
+    let options = &options.at(&options.servers[0]);
+    let port = AdminPorts::new(options, None)?.choose(options);
+    Ok(port.map_err(|why| format!("{why}. {}", crate::OPEN_ADMIN_PORT))?.to_string())
 }
 
 fn answering(options: &Options, list: &str) -> Result<Vec<String>, String> {

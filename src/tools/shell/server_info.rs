@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringkeeper_client::roll::{at_once, client_address};
-use ringkeeper_client::{Error, Login, Options, http};
+use ringkeeper_client::{Error, Options, http};
 use ringkeeper_wire::base::PeerAddress;
 use ringkeeper_zab::View;
 use serde::Deserialize;
@@ -249,20 +249,12 @@ fn choose(options: &Options, list: Option<&str>) -> Option<String> {
     Some(AdminPorts::new(options, list).ok()?.choose(options).ok()?.to_string())
 }
 
-/// Without `--admin`: guesses the admin port of `server`, and returns it if its API works. The returned options have no
-/// password, because a guessed port may belong to another program.
+/// Without `--admin`: guesses the admin port of `server`, and returns it if its API works.
 fn guess_console(options: &Options, server: &PeerAddress) -> Option<(Options, String)> {
-    let has_password = matches!(options.login, Some(Login::Digest(_) | Login::Sasl(_)));
-    let options = Options { login: options.login.clone().filter(|_| !has_password), ..options.clone() };
     let admin = choose(&Options { connect_timeout: Duration::from_millis(500), ..options.at(server) }, None)?;
-    // A query that matches no session, to test that the API is usable without the password.
-    http::request_logged_in(&options, &admin, "GET", "/api/clients?session=0x0").ok()?;
-    if has_password {
-        http::warn_of_unused_login(&format!(
-            "the admin port {admin} gets your password only if you name it with --admin"
-        ));
-    }
-    Some((options, admin))
+    // A query that matches no session.
+    http::request_logged_in(options, &admin, "GET", "/api/clients?session=0x0").ok()?;
+    Some((options.clone(), admin))
 }
 
 /// Parses a line of `cons`, such as ` /10.0.0.7:41234[1](queued=0,recved=3,sid=0x1,...)`. ClickHouse Keeper omits the

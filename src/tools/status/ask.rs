@@ -5,6 +5,7 @@ use std::net::ToSocketAddrs;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+use ringkeeper_client::http::Sender;
 use ringkeeper_client::roll::Answer;
 use ringkeeper_client::{Client, Error, Options, field, http, why_no_answer};
 use ringkeeper_wire::base::{ErrorCode, PeerAddress};
@@ -90,11 +91,15 @@ pub(crate) fn session(options: &Options, server: &PeerAddress) -> Result<Session
     })
 }
 
-/// `GET`, with the login of `options`.
-pub(crate) fn get(options: &Options, admin: &AdminAddress, target: &'static str) -> Result<Value, Error> {
+pub(crate) fn get(
+    sender: Sender<'static>,
+    options: &Options,
+    admin: &AdminAddress,
+    target: &'static str,
+) -> Result<Value, Error> {
     let name = admin.to_string();
     let body = with_hard_timeout(options, &admin.at, move |options, _| {
-        http::request_logged_in(options, &name, "GET", target)
+        http::request_as(sender, options, &name, "GET", target).map_err(|it| it.error)
     })?;
     // Apache's AdminServer can report a failure with status 200, so check the body.
     match body["error"].as_str() {

@@ -8,6 +8,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use ringkeeper_client::Options;
+use ringkeeper_client::http::{Otherwise, Sender};
 use ringkeeper_client::roll::{Answer, at_once};
 use ringkeeper_config::keys::Key;
 use ringkeeper_sys::durable::Draft;
@@ -124,8 +125,9 @@ fn collect(options: &Options, server: &Server) -> Vec<Collected> {
 fn part(options: &Options, server: &Server, &(name, target, word): &Part) -> Collected {
     let long_timeout = Options { connect_timeout: options.connect_timeout * 2, ..options.clone() };
     let admin = server.admin.as_ref().map_err(String::clone);
-    let why = match admin.and_then(|it| ask::get(&long_timeout, &it.address, target).map_err(|error| error.to_string()))
-    {
+    let why = match admin.and_then(|it| {
+        ask::get(Sender::User(Otherwise::Warn), &long_timeout, &it.address, target).map_err(|error| error.to_string())
+    }) {
         Ok(answer) if name == "elections" => return (format!("{name}.json"), Ok(format!("{:#}\n", answer[name]))),
         Ok(answer) => return (format!("{name}.json"), Ok(format!("{answer:#}\n"))),
         Err(why) => why,

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::ToSocketAddrs;
 use std::sync::Mutex;
 
+use ringkeeper_client::http::{Otherwise, Sender};
 use ringkeeper_client::roll::{Answer, Roll, at_once, certificate_problems, client_address};
 use ringkeeper_client::undialable::Undialable;
 use ringkeeper_client::{Error, Options};
@@ -63,7 +64,10 @@ impl Admin {
     fn ask(options: &Options, address: &AdminAddress, identity: &Identity) -> Admin {
         // To build its health page, the server asks the other members and waits for hung ones. So allow twice the time.
         let long_timeout = Options { connect_timeout: options.connect_timeout * 2, ..options.clone() };
-        let health = ask::get(&long_timeout, address, "/api/health").map_err(|error| error.to_string());
+        // A port that reports no id and no client port has not shown whose it is.
+        let is_known = identity.id.is_some() || identity.client_port.is_some();
+        let sender = if is_known { Sender::User(Otherwise::Warn) } else { Sender::Anonymous };
+        let health = ask::get(sender, &long_timeout, address, "/api/health").map_err(|error| error.to_string());
         Admin { address: address.clone(), identity: identity.clone(), health }
     }
 }

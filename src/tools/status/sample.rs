@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use ringkeeper_client::http::Transfer;
+use ringkeeper_client::http::{Sender, Transfer};
 use ringkeeper_client::roll::at_once;
 use ringkeeper_client::{ConnectArgs, Error, Options};
 use ringkeeper_sys::layout::OURS;
@@ -113,7 +113,7 @@ fn client_addresses(options: &Options, admins: &[AdminAddress]) -> Result<Vec<Pe
 }
 
 fn directories(options: &Options, admin: &Admin) -> Option<[String; 2]> {
-    let answer = ask::get(options, &admin.address, "/commands/configuration").ok()?;
+    let answer = ask::get(Sender::Anonymous, options, &admin.address, "/commands/configuration").ok()?;
     let dir = |key: &str| Some(answer[key].as_str()?.strip_suffix(OURS)?.strip_suffix('/')?.to_owned());
     Some([dir("data_dir")?, dir("data_log_dir")?])
 }
@@ -123,7 +123,7 @@ fn scrape(options: &Options, admin: &AdminAddress) -> Result<String, String> {
     let get = move |options: &Options, _: &PeerAddress| {
         let failed = |error| Error::Unreachable(format!("{name} does not answer /metrics: {error}"));
         // Metrics need no login.
-        let mut transfer = Transfer::get_as(None, options, &name, "/metrics", options.connect_timeout)?;
+        let mut transfer = Transfer::get(Sender::Anonymous, options, &name, "/metrics", options.connect_timeout)?;
         let (status, mut text) = (transfer.head().map_err(failed)?.status, String::new());
         if status != 200 {
             return Err(Error::Protocol(format!("{name} answers /metrics with status {status}")));

@@ -466,10 +466,12 @@ fn check_connection_balance(observed: &Observed, found: &mut Findings) {
         if count > even_share + EXCESS_MIN.max(even_share * 2 / 3) {
             let (percentage, port) =
                 (100 * (count - even_share) / count, server.admin.as_ref().map_or(8080, |it| it.address.at.port));
+            let key_file = server.admin.as_ref().ok().and_then(|it| it.identity.key_file.as_ref());
+            let header = key_file.map_or("Authorization: ip".to_owned(), |file| format!("@{file}"));
             let next = format!(
-                "To move {percentage} % of these clients to other members, run this on that server's host: `curl -H 'Authorization: ip' -d \
+                "To move {percentage} % of these clients to other members, run this as root on that server's host: `curl -H '{header}' -d \
                  '{{\"percentage\":{percentage}}}' localhost:{port}/commands/shed_connections`. Their sessions survive. \
-                 If you use logins, TLS or admin.serverAddress, see `ringkeeper help storms`"
+                 If you use TLS or admin.serverAddress, see `ringkeeper help storms`"
             );
             found.add(Level::Warning, Some(server), format!("holds {count} of {all} connections: an imbalance"), next);
         }

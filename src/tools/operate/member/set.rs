@@ -127,7 +127,7 @@ fn verify_without_login(wanted: &SetArgs, refusal: &Error, options: &Options) ->
 }
 
 fn voters_at(admin: &str, options: &Options) -> Option<BTreeSet<i64>> {
-    let answer = http::request_as(None, options, admin, "GET", "/commands/voting_view").ok()?;
+    let answer = http::request(options, admin, "GET", "/commands/voting_view").ok()?;
     let voters = answer["current_config"].as_object().filter(|voters| !voters.is_empty())?;
     voters.keys().map(|id| id.parse().ok()).collect()
 }
