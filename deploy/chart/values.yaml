@@ -64,7 +64,7 @@ extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
 
 # A Secret with the key `secret`, from which the servers derive session passwords.
-# If empty, `helm install` creates the Secret for a new ensemble.
+# If empty, `helm install` creates the Secret for a new ensemble. Without a Secret, the members generate their own.
 existingSessionSecret: ""
 
 # SASL authentication with DIGEST-MD5. Separate several users or passwords with commas.

@@ -520,7 +520,7 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.refuseOversizedWrites", Ours, "false", Honoured(NativeBool(|d, v| d.config.client.refuses_oversized_writes = v)), "answer a single create or setData above jute.maxbuffer with BadArguments; false = close its connection, as ZooKeeper does"),
     key("ringkeeper.slowRequestMs", Ours, "500", Honoured(Reading::Native(-1, I32, |d, v| d.config.client.slow_request_ms = u64::try_from(v).ok())), "a write that takes at least this many ms is logged and listed by ringkeeper slow; -1 = off"),
     key("ringkeeper.logLevel", Ours, "info", Honoured(Judged(parsers::log_level)), "log level: error, warn, info, debug or trace; --log-level and RUST_LOG take precedence"),
-    key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(parsers::session_secret)), "secret that makes session passwords unguessable; must be the same on all members, and all of them must run ringkeeper. A standalone server generates a secret when this is unset. The value none selects ZooKeeper's predictable passwords"),
+    key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(parsers::session_secret)), "secret that makes session passwords unguessable; must be the same on all members, and all of them must run ringkeeper. If unset, the servers generate one. The value none selects ZooKeeper's predictable passwords"),
     key("ringkeeper.sessionSecretFile", Ours, "", Honoured(Judged(parsers::session_secret_file)), "file that contains the session secret; overrides ringkeeper.sessionSecret"),
 ];
 

@@ -10,6 +10,7 @@ use axum::Json;
 use ringkeeper_config::ensemble::size_warning;
 use ringkeeper_config::{Config, EffectiveSetting, NoticeLevel, Role};
 use ringkeeper_machines::admin::logins;
+use ringkeeper_machines::replica::Stance;
 use ringkeeper_machines::shard::OversizedRequest;
 use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::metrics::Counter;
@@ -323,6 +324,7 @@ async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
         console.state.report.get((), async { Ok(control.machines.survey(SurveyKind::Metrics).await?) }).await?;
     let usages = control.limit_usages().await?;
     let refusals = control.machines.shards(|shard, now, _| shard.refused_within(60_000, now)).await?.concat();
+    let obstacles = control.machines.replica(|replica, _, _| replica.obstacles_to_secret().to_vec()).await?;
     let oversized = oversized_requests(user).await?;
     let is_dynamic = control.config.quorum.reconfig_enabled && control.config.ensemble.is_some();
     let obstacle = match control.config.config_file.clone().filter(|_| is_dynamic) {
@@ -347,14 +349,37 @@ async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
         topic: "configuration",
     };
     findings.extend(configuration_warnings(&control.config, &ensemble).map(warning));
-    findings.extend((!control.config.auth.passwords.has_secret() && control.config.ensemble.is_some()).then(|| Finding {
+    findings.extend(guessable_passwords(&obstacles));
+    Ok(findings)
+}
+
+/// Names the members for whose sake session passwords are Apache's.
+fn guessable_passwords(obstacles: &[(ringkeeper_wire::base::ServerId, Stance)]) -> Option<Finding> {
+    let worst = obstacles.iter().map(|(_, stance)| *stance).max()?;
+    let (reason, advice) = match worst {
+        Stance::Ready | Stance::Waiting => return None,
+        Stance::Absent => ("absent, and may run Apache", "Start every member, or remove it from the list of servers"),
+        Stance::Migrating => (
+            "migration from Apache not finished",
+            "When you no longer need a rollback, run adopt's step `finish` or `ringkeeper container finish` there",
+        ),
+        Stance::Declining => ("ringkeeper.sessionSecret=none", "Remove that setting"),
+        Stance::Unable => (
+            "runs Apache or a release before 0.8, or has its own ringkeeper.sessionSecret",
+            "Upgrade every member. A configured secret must be the same on all of them",
+        ),
+    };
+    let servers = BTreeSet::from_iter(obstacles.iter().filter(|it| it.1 == worst).map(|it| it.0));
+    let servers = Vec::from_iter(servers.iter().map(|id| format!("server {id}"))).join(", ");
+    Some(Finding {
         level: Level::Warning,
         title: "Session passwords",
-        detail: "the session secret is missing, so a client can work out other clients' passwords and close their sessions".to_owned(),
-        advice: "When all members run ringkeeper, give them the same secret in ringkeeper.sessionSecretFile. More: `ringkeeper help sasl`".to_owned(),
+        detail: format!(
+            "they stay compatible with Apache, so a client can work them out and close others' sessions ({servers}: {reason})"
+        ),
+        advice: format!("{advice}. More: `ringkeeper help sasl`"),
         topic: "sasl",
-    }));
-    Ok(findings)
+    })
 }
 
 /// Warns if a new list of members could not be saved beside `zoo_cfg`. Blocks.

@@ -32,7 +32,7 @@ pub use import::{
 };
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_wire::base::{HashSecret, Zxid};
-pub use take_over::{Holdings, TakeOver, Volume, give_back, take_over};
+pub use take_over::{Holdings, TakeOver, Volume, finish_migration, give_back, take_over};
 
 /// The rules for reading znodes. Extended types are on by default, because TTL znodes are refused without them.
 pub fn tree_rules() -> TreeRules {

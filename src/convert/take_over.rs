@@ -136,6 +136,15 @@ pub fn give_back(
     Ok(Some(report))
 }
 
+/// Ends a migration: this member no longer keeps Apache's session passwords for a rollback. The server may be running.
+pub fn finish_migration(data_dir: &Path) -> Result<(), ConvertError> {
+    let ours = data_dir.join(OURS);
+    if !ours.is_dir() {
+        return Err(refused(format!("{} has no data of ringkeeper. Is the volume mounted?", data_dir.display())));
+    }
+    durable::remove(&ours.join(layout::MIGRATING)).map_err(io_error(&ours))
+}
+
 impl Volume<'_> {
     fn has_journal(&self) -> bool {
         Contents::of(&self.journal_dir.join(OURS)).journal
@@ -191,6 +200,10 @@ impl Volume<'_> {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 epoch => durable::replace(&path, &epoch.map_err(io_error(&apache_file))?).map_err(io_error(&path))?,
             }
+        }
+        if !self.has_journal() {
+            let marker = ours.join(layout::MIGRATING);
+            durable::replace(&marker, b"").map_err(io_error(&marker))?;
         }
         let suffix = format!("imported-{:x}", zxid.0);
         let mut report = |archive: PathBuf| {

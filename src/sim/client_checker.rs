@@ -96,6 +96,8 @@ pub(crate) struct ClientChecker {
     pub ids: Vec<Id>,
     /// The access rules of the connection's shard, with their reloads.
     pub rules: RuleHistory,
+    /// Passwords cannot be predicted, and the client sends the one that it was last given.
+    pub has_secret: bool,
     /// The client has asked for linearizable reads.
     is_linearizable: bool,
     /// The connection is hostile: it may send requests whose answer cannot be predicted.
@@ -143,6 +145,7 @@ impl ClientChecker {
             pending: VecDeque::new(),
             ids: vec![Id::new("ip", address)],
             rules: RuleHistory::default(),
+            has_secret: false,
             is_linearizable: false,
             hostile,
             checked_bytes: 0,
@@ -242,7 +245,7 @@ impl ClientChecker {
             // The refusal is wrong only if the session existed both when the client connected and now. A session that
             // was still local at first was unknown to the other members, so they were right to refuse it.
             let lives_at = |zxid| context.model.session_at(hello.session, zxid).is_some();
-            if hello.password == password(hello.session)
+            if (self.has_secret || hello.password == password(hello.session))
                 && lives_at(self.committed_at_connect)
                 && lives_at(context.durable)
             {
@@ -252,10 +255,12 @@ impl ClientChecker {
             return Ok(());
         }
         let clamped = hello.timeout_ms.clamp(context.min_timeout_ms, context.max_timeout_ms);
-        if welcome.timeout_ms != clamped || welcome.password != password(welcome.session) {
+        if welcome.timeout_ms != clamped || !self.has_secret && welcome.password != password(welcome.session) {
             return Err(format!("{hello:?} was granted {welcome:?}").into());
         }
-        if hello.session != 0 && (welcome.session != hello.session || hello.password != welcome.password) {
+        if hello.session != 0
+            && (welcome.session != hello.session || !self.has_secret && hello.password != welcome.password)
+        {
             return Err(violation!([18], "{hello:?} was granted {welcome:?}"));
         }
         // The session must have existed when the handshake was granted, but the reply has no zxid, so check a range. If

@@ -14,8 +14,10 @@ pub const OURS: &str = "ringkeeper";
 pub const APACHE: &str = "version-2";
 /// Both ringkeeper and Apache keep these files beside their snapshots.
 pub const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
-/// Beside the snapshots of a standalone server.
+/// The generated session secret, beside the snapshots.
 pub const SESSION_SECRET: &str = "session-secret";
+/// An empty file beside the snapshots. While it exists, the ensemble keeps Apache's session passwords for a rollback.
+pub const MIGRATING: &str = "migrating";
 /// The name prefix of the directories in which `recover` keeps old files.
 pub const BEFORE_RECOVERY: &str = "before-recovery.";
 /// The prefix of the directories in [`OURS`] that hold replaced data.

@@ -128,7 +128,8 @@ class Runs(InFolder):
         gate = {"cluster", "simulation", "elections", "fuzz", "models", "accidents", *(step.name for step in GATE)}
         self.assertEqual([step.name for step in steps.choose(steps.STEPS, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
                          ["rehearsal", "kernels", *steps.GROUPS["kubernetes"],
-                          "publishing", "aarch64", "migration", "migration-end", "runbooks", "undo-last-release", "access-libraries",
+                          "publishing", "aarch64", "migration", "migration-end", "runbooks", "passwords-last-release",
+                          "undo-last-release", "access-libraries",
                           "access-suggestions", "porcupine", "storm", "learners", "packages", "upgrades", "locks", "first-command"])
 
     def test_the_workflow_runs_each_nightly_step_once(self):

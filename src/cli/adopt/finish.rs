@@ -73,6 +73,7 @@ pub(super) fn finish(args: AdoptArgs) -> Outcome {
         step.restart()?;
         step.keep_stand_in()?;
         step.print_what_to_keep();
+        ringkeeper_convert::finish_migration(&step.args.data_dir)?;
         step.record.phase = Phase::Finished;
         step.record.save(&step.args.config_dir)?;
     } else if let Some(unit) = record.unit.filter(|it| it.is_stand_in()) {

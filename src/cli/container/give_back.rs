@@ -1,6 +1,9 @@
-//! `container give-back`: converts the volumes back to Apache's format.
+//! The two ends of a migration. `container give-back` converts the volumes back to Apache's format, and
+//! `container finish` keeps them.
 //!
-//! It needs only the volumes. It loads no configuration, because a bad one may be the reason for the rollback.
+//! Each needs only the volumes. It loads no configuration, because a bad one may be the reason for the rollback.
+
+use std::path::PathBuf;
 
 use ringkeeper_convert::{ExportOptions, Holdings, Volume};
 use ringkeeper_server::DataDirs;
@@ -10,14 +13,26 @@ use ringkeeper_tools::error::{CommandError, Outcome};
 use super::layout::Layout;
 use crate::cli::adopt::configured_dirs;
 
-pub(super) fn run(options: ExportOptions) -> Outcome {
-    let layout = Layout::find(&mut super::environment())??;
-    let [data_dir, journal_dir] = &match &layout {
-        Layout::Written(places, _) => [places.data.clone(), places.journal.clone()],
+/// `dataDir` and `dataLogDir`.
+fn data_dirs(layout: &Layout) -> Outcome<[PathBuf; 2]> {
+    match layout {
+        Layout::Written(places, _) => Ok([places.data.clone(), places.journal.clone()]),
         Layout::Mounted(file) => configured_dirs(file).ok_or_else(|| {
             CommandError::new("RK1503", format!("cannot read dataDir from {}", file.display())).with_exit_code(3)
-        })?,
-    };
+        }),
+    }
+}
+
+pub(super) fn finish() -> Outcome {
+    let [data_dir, _] = data_dirs(&Layout::find(&mut super::environment())??)?;
+    ringkeeper_convert::finish_migration(&data_dir)?;
+    outln!("The migration of this member is finished.");
+    Ok(())
+}
+
+pub(super) fn run(options: ExportOptions) -> Outcome {
+    let layout = Layout::find(&mut super::environment())??;
+    let [data_dir, journal_dir] = &data_dirs(&layout)?;
     let (apache_log_dir, media) =
         (layout.apache_log_dir().unwrap_or(journal_dir), &DataDirs::new(data_dir, journal_dir));
     let volume = Volume { data_dir, journal_dir, apache_log_dir, media };

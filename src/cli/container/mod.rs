@@ -66,6 +66,8 @@ enum Task {
         #[arg(long)]
         extended_types_enabled: bool,
     },
+    /// End this member's migration from Apache. Session passwords become unguessable once all members have done so.
+    Finish,
     /// Used by the Helm chart: validate the environment variables, without a volume.
     Check {
         /// The member connection settings that new pods can join; RUNNING_LINKS, if set, must match one of them.
@@ -84,6 +86,7 @@ pub(crate) fn run(args: &ContainerArgs, serve: fn(Request) -> Outcome) -> Outcom
         Some(Task::GiveBack { extended_types_enabled }) => {
             give_back::run(ExportOptions { apache_keeps_ttl_znodes: *extended_types_enabled })
         }
+        Some(Task::Finish) => give_back::finish(),
         Some(Task::Check { links }) => change::check(links),
         Some(Task::Secrets { recipes }) => secrets::fill(recipes).or_code("RK1509"),
         Some(Task::Wait { flag_file }) => {

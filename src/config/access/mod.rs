@@ -36,7 +36,7 @@ pub const CANDIDATE_KEY: &str = "ringkeeper.accessCandidateFile";
 pub const FILE_BYTES_MAX: usize = 4 << 20;
 
 const NO_SESSION_SECRET: &str = "the access rules need a session secret: without one, anybody can resume another \
-    client's session and delete its ephemeral znodes; set the same ringkeeper.sessionSecretFile on all members";
+    client's session and delete its ephemeral znodes; remove ringkeeper.sessionSecret=none";
 
 /// Reads the access file and the candidate file, if they are configured. An error goes into `Config::refusals`, so it
 /// stops a server but not a command that only needs the ports or directories.
@@ -46,8 +46,8 @@ pub(crate) fn resolve(draft: &mut Draft, outside: &dyn Outside) {
         let config = &mut draft.config;
         config.server.has_subtrees_table = parsed.has_subtrees_table;
         config.server.access_rules = Some(Arc::new(parsed.rules));
-        // A standalone server makes a secret of its own.
-        if config.ensemble.is_some() && !config.auth.passwords.has_secret() {
+        // Without the setting, the servers generate a secret.
+        if config.ensemble.is_some() && config.auth.passwords.is_chosen() && !config.auth.passwords.has_secret() {
             let (level, text) = (NoticeLevel::Warning, NO_SESSION_SECRET.to_owned());
             config.warnings.push(ConfigNotice { level, place: Some(place), text });
         }

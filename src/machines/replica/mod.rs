@@ -41,6 +41,7 @@ pub use effects::{Effects, Halt, Reload};
 pub use end_session::{Ending, HolderWait};
 pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
 pub use guard::{Guard, GuardSettings, GuardedNews};
+pub use member::Stance;
 use member::{Member, Turn};
 pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
@@ -52,6 +53,7 @@ pub use recovery::{
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::metrics::Metrics;
 use ringkeeper_state::mail::{HostFacts, MissingWrites, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
+use ringkeeper_state::session::{Secret, SecretBytes};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::request;
@@ -212,6 +214,25 @@ impl Replica {
         }
     }
 
+    /// Lets a member take part in the generated session secret. Call once, before any event. `fresh` is used if a new
+    /// secret is needed. `is_declined` stands for `ringkeeper.sessionSecret=none`.
+    pub fn share_secret(&mut self, stored: Secret, fresh: SecretBytes, is_declined: bool, is_migrating: bool) {
+        if let Some(member) = &mut self.member {
+            member.shared_secret = Some(member::SharedSecret::new(stored, fresh, is_declined, is_migrating));
+        }
+    }
+
+    /// The generated session secret of a member, for the driver to store.
+    pub fn session_secret(&self) -> Option<&Secret> {
+        Some(&self.member.as_ref()?.shared_secret.as_ref()?.secret)
+    }
+
+    /// The members because of which the generated session secret is not in force.
+    pub fn obstacles_to_secret(&self) -> &[(ServerId, Stance)] {
+        let shared = self.member.as_ref().and_then(|member| member.shared_secret.as_ref());
+        shared.map_or(&[], |shared| &shared.obstacles)
+    }
+
     /// Sets the local address of this member's latest outbound peer connection.
     pub fn on_own_address(&mut self, address: std::net::IpAddr) {
         if let Some(member) = &mut self.member {
@@ -329,6 +350,9 @@ impl Replica {
 
     /// The driver's facts about the host; every later report shows them.
     pub fn on_host(&mut self, facts: HostFacts) {
+        if let Some(shared) = self.member.as_mut().and_then(|member| member.shared_secret.as_mut()) {
+            shared.is_migrating = facts.is_migrating;
+        }
         self.core.telemetry.on_host(facts);
     }
 

@@ -257,6 +257,7 @@ impl Shard {
             ToShard::Serve(service) => self.on_serve(service, out),
             ToShard::Lease(lease) => self.liveness.on_lease(lease, &mut self.clients, now, out),
             ToShard::MovePending(conn) => self.on_move_pending(conn),
+            ToShard::Passwords(passwords) => self.settings.passwords = *passwords,
             ToShard::KeeperWrites(are_on) => self.committed.flags.has_keeper_writes = are_on,
             // The replica has rebuilt its tree to drop uncommitted proposals. This shard never applied those, so the
             // content is the same, and the reads in progress can finish.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use ringkeeper_machines::replica::room::RoomNews;
 use ringkeeper_machines::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
+use ringkeeper_state::session::Secret;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::Epoch;
 use ringkeeper_zab::card::Key;
@@ -84,6 +85,8 @@ pub(crate) enum Persist {
     Lists(ZooCfg, Box<Lists>),
     /// The membership key. Its completion is not reported.
     Key(ZooCfg, Key),
+    /// The session secret. Its completion is not reported.
+    Secret(Secret),
 }
 
 /// Why something is not on disk.
@@ -131,6 +134,10 @@ pub(crate) fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWri
                     retry_while_disk_full(RoomNews::NoneForLists, &|| super::dynamic_config::write(&zoo_cfg, &lists))
                         .map(|()| PeerNews::ListsWritten)
                         .map_err(PersistError::Lists)
+                }
+                Persist::Secret(secret) => {
+                    crate::start::session_secret::store(&folder, &secret);
+                    continue;
                 }
                 Persist::Key(zoo_cfg, key) => {
                     super::dynamic_config::write_key(&zoo_cfg, &key);

@@ -15,6 +15,7 @@ use ringkeeper_machines::{replica, shard};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
+use ringkeeper_state::session::Secret;
 use ringkeeper_state::writers::Unsaved;
 use ringkeeper_wire::base::{ConnId, Instant, LinkId, Now, Zxid, limits};
 
@@ -162,6 +163,10 @@ pub trait ReplicaMachine: Send + 'static {
     fn on_own_address(&mut self, _address: std::net::IpAddr) {}
     /// The membership key, which the driver stores and uses to authenticate connecting servers.
     fn members_key(&self) -> Option<&[u8; 32]> {
+        None
+    }
+    /// The generated session secret of a member, which the driver stores.
+    fn session_secret(&self) -> Option<&Secret> {
         None
     }
     /// The contents for the files `has-journal` and `identity`.
@@ -350,6 +355,9 @@ impl ReplicaMachine for replica::Replica {
     }
     fn members_key(&self) -> Option<&[u8; 32]> {
         self.members_key()
+    }
+    fn session_secret(&self) -> Option<&Secret> {
+        self.session_secret()
     }
     fn ledger(&self) -> Ledger {
         Ledger { progress: self.progress(), identity: self.identity() }

@@ -108,6 +108,8 @@ pub(crate) struct Peers {
     rebinder: Option<Rebinder>,
     /// The shared secret with which servers prove their membership. `None`: the list of servers never changes.
     keys: Option<unauthenticated::MembershipKeys>,
+    /// The session secret as it was last sent to be stored.
+    stored_secret: Option<ringkeeper_state::session::Secret>,
     keepalive: KeepAlive,
     /// A link is closed when its queued output exceeds this.
     output_bytes_max: usize,
@@ -243,6 +245,7 @@ impl Peers {
             unauthenticated: BTreeMap::new(),
             rebinder: None,
             keys: None,
+            stored_secret: None,
             keepalive,
             output_bytes_max: limits::PEER_OUTPUT_MAX_BYTES,
             warning_throttle: Throttle::new(1, WARNING_INTERVAL_MS),
@@ -305,6 +308,13 @@ impl Peers {
     ) -> bool {
         self.carry_out(&mut out.peer, poller, now);
         self.persist_key(replica);
+        if let Some(secret) = replica.session_secret().filter(|it| self.stored_secret.as_ref() != Some(it))
+            // The first value has come from the file.
+            && self.stored_secret.replace(secret.clone()).is_some()
+            && secret.bytes.is_some()
+        {
+            self.epochs.submit(crate::disk::epochs::Persist::Secret(secret.clone()));
+        }
         // Take the listeners that have moved to new addresses, and then the DNS answers.
         self.take_new_listeners(poller);
         self.take_dns_answers(poller, now);

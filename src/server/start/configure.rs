@@ -360,8 +360,7 @@ fn boot(
     warn_of_long_values(&booted.replica, config);
     let applied = booted.replica.last_committed();
     let pool = Pool::default();
-    let passwords =
-        super::session_secret::passwords(config, dirs, booted.replica.live_sessions().into_iter().map(|(id, _)| id));
+    let passwords = super::session_secret::passwords(config, dirs, &mut booted.replica);
     let shards = (0..shard_count)
         .map(|shard| {
             let settings = shard::Settings {

@@ -152,6 +152,7 @@ impl Host {
             max_file_descriptor_count: max_descriptors(),
             set_aside: self.set_aside(),
             gauges: self.gauges.iter().map(|gauge| gauge()).collect(),
+            is_migrating: self.snapshots.join(ringkeeper_sys::layout::MIGRATING).exists(),
             version: VERSION.to_owned(),
             ..HostFacts::default()
         })

@@ -9,7 +9,7 @@
 //! | `signals.rs`, `reload.rs` | SIGINT and SIGTERM; SIGHUP and the settings that it changes |
 //! | `test_server.rs` | a server inside the process of a user's tests |
 //! | `drift.rs` | notices files that differ from the configuration in force |
-//! | `session_secret.rs` | the secret behind a standalone server's session passwords |
+//! | `session_secret.rs` | the generated secret behind the session passwords |
 //! | `affinity.rs` | the CPUs of background threads |
 //! | `certificates.rs` | trial handshakes with the other members, and the earliest expiry |
 //! | `http.rs` | the ports of the control thread |
@@ -36,7 +36,7 @@ pub(crate) mod log;
 mod logins;
 pub(crate) mod reload;
 pub(crate) mod serve;
-mod session_secret;
+pub(crate) mod session_secret;
 #[allow(unsafe_code)]
 pub(crate) mod signals;
 pub(crate) mod test_server;

@@ -47,12 +47,19 @@ impl<M: Machine> Cluster<M> {
         if let Some(server) = this.server.as_mut().filter(|_| self.plan.reconfigs) {
             server.machine.on_keys(this.epochs.key, fresh);
         }
+        let replica = this.server.as_mut().and_then(|server| server.machine.replica());
+        if let Some(replica) = replica.filter(|_| self.plan.shares_secret && !this.epochs.is_old_release) {
+            replica.share_secret(this.epochs.secret.clone(), std::array::from_fn(|at| fresh[at]), false, false);
+        }
     }
 
     /// Copies the running member's key to its simulated files, so that the key survives a restart.
     pub(super) fn store_members_key(&mut self, member: usize) {
         let this = &mut self.members[member];
         this.epochs.key = this.server.as_ref().and_then(|server| server.machine.members_key()).or(this.epochs.key);
+        if let Some(secret) = this.server.as_mut().and_then(|server| server.machine.replica()?.session_secret()) {
+            this.epochs.secret.clone_from(secret);
+        }
     }
 
     /// Filters a connection from member `initiator` to member `acceptor`. Returns whether the replica of `acceptor`

@@ -57,9 +57,10 @@ impl<M: Machine> Cluster<M> {
         let shards: Vec<Shard> = (0..self.plan.shard_count)
             .map(|shard| {
                 let tree = booted.machine.tree().replicate();
-                Shard::new(self.plan.shard_settings(shard), tree, Zxid(zxid.max(0)), now.mono)
-                    .in_pool(&pool)
-                    .sorting_from(3) // Cache listings from three children on, because the trees are small.
+                let mut settings = self.plan.shard_settings(shard);
+                settings.passwords =
+                    ringkeeper_state::session::Passwords::of_member(&self.members[member].epochs.secret);
+                Shard::new(settings, tree, Zxid(zxid.max(0)), now.mono).in_pool(&pool).sorting_from(3) // Cache listings from three children on, because the trees are small.
             })
             .collect();
         let boot_us = self.now_us;

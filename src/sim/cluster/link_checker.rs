@@ -189,6 +189,7 @@ impl PeerLinkChecker {
                     if epoch_of(ledger.newest_visible()) <= self.epoch { ledger.committed_by_leader } else { 0 };
                 return Ok(ended);
             }
+            super::packets::SECRET_NOTICE if self.phase > SyncPhase::Syncing => {}
             PING if self.phase >= SyncPhase::EpochAcked => {}
             // From PREPARE on, these are ringkeeper's extensions. Only their phase is checked.
             REVALIDATE
@@ -335,6 +336,7 @@ impl PeerLinkChecker {
             }
             PING | REQUEST | REVALIDATE | PREPARE | super::packets::ASK_FOR_NOTES
                 if self.phase >= SyncPhase::NewLeaderAcked => {}
+            super::packets::SECRET_NOTICE if self.phase > SyncPhase::Syncing => {}
             super::packets::TOUCHES if self.phase == SyncPhase::UpToDate => {}
             FOLLOWER_INFO | OBSERVER_INFO | ACK_EPOCH | ACK | PING | REQUEST | REVALIDATE => {
                 return Err(violation!([28], "the packet is not allowed in phase {:?}", self.phase));

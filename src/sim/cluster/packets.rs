@@ -31,6 +31,7 @@ pub(super) const ASK_FOR_NOTES: i32 = 1003;
 pub(super) const NOTES: i32 = 1004;
 pub(super) const TOUCHES: i32 = 1005;
 pub(super) const DURABLE: i32 = 1006;
+pub(super) const SECRET_NOTICE: i32 = 1007;
 
 /// The end of the snapshot in the stream: a string with its length in front.
 const SNAPSHOT_END: &[u8] = b"\0\0\0\x0aBenWasHere";

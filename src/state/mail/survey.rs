@@ -191,6 +191,8 @@ pub struct HostFacts {
     pub gauges: Vec<(&'static str, i64)>,
     /// `3.9.5-ringkeeper-<our version>-<commit>, built on <date>`: the leading number is ZooKeeper's.
     pub version: String,
+    /// The migration from Apache is not finished, so this member may still return to it.
+    pub is_migrating: bool,
     /// Certificate problems that would break the next TLS handshake between members, or the next start. One line each.
     pub certificate_problems: Vec<String>,
     /// The members whose certificates do not name their hosts, while that delays host name verification. One line each.

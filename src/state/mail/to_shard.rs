@@ -7,6 +7,7 @@ use ringkeeper_wire::base::{ConnId, ErrorCode, Origin, SessionId, Xid, Zxid};
 use smallvec::SmallVec;
 
 use super::{Lease, Report, SurveyKind};
+use crate::session::Passwords;
 use crate::tree::{Change, Tree, Znode};
 
 /// The changes of one transaction. Two are stored inline, because most transactions make one or two.
@@ -102,6 +103,8 @@ pub enum ToShard {
     MovePending(ConnId),
     /// Whether every voter supports ClickHouse Keeper's additional writes, so that they may be announced to clients.
     KeeperWrites(bool),
+    /// The state of the generated session secret has changed.
+    Passwords(Box<Passwords>),
     /// The replica's log was truncated or replaced (TRUNC, SNAP), and the shard must use this tree. Clients are still
     /// connected only if the new tree equals the shard's old tree.
     Reset(Box<Past>),

@@ -131,6 +131,11 @@ impl LocalSessions {
         self.table.len()
     }
 
+    /// All local sessions, including those that are upgrading.
+    pub fn ids(&self) -> impl Iterator<Item = SessionId> {
+        self.table.iter().map(|(id, _)| id).chain(self.upgrading.keys().copied())
+    }
+
     pub fn is_empty(&self) -> bool {
         self.table.is_empty() && self.upgrading.is_empty()
     }

@@ -8,10 +8,12 @@ mod clock;
 mod ids;
 mod local;
 mod password;
+mod secret;
 mod table;
 
 pub use clock::AwakeClock;
 pub use ids::{HighestIds, SessionIds};
 pub use local::{Ended, LocalSessions, Upgrading};
 pub use password::Passwords;
+pub use secret::{IdRanges, Secret, SecretBytes};
 pub use table::{Owner, SessionMap, SessionTable};

@@ -4,26 +4,28 @@
 //! ZooKeeper uses the id alone (parity SE-04..SE-07), so any client can compute the passwords of other sessions. A
 //! secret that all members share prevents that.
 
-use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 
 use digest::Digest;
 use ringkeeper_wire::base::SessionId;
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
+use super::{IdRanges, Secret};
+
 /// Makes and checks passwords. By default they are ZooKeeper's.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Passwords {
     /// The hash of the secret. `None` selects ZooKeeper's passwords.
     key: Option<Key>,
-    /// The operator has configured which kind of password to use. If not, a standalone server generates its own secret.
+    /// The operator has configured which kind of password to use. If not, the servers generate a secret.
     is_chosen: bool,
     /// The previous secret. Its passwords are still accepted, for clients that have not reconnected since the change.
     previous_key: Option<Key>,
     /// Sessions that are older than the secret, whose clients may still have ZooKeeper's password.
-    sessions_before_secret: Arc<BTreeSet<SessionId>>,
+    sessions_before_secret: IdRanges,
+    /// Those sessions are also given ZooKeeper's password when they reconnect, so that they can return to Apache.
+    are_old_passwords_kept: bool,
 }
 
 type Key = [u8; 32];
@@ -45,27 +47,39 @@ impl Passwords {
         self.key.is_some()
     }
 
-    /// Also accepts passwords that were derived from `former_secret`.
-    pub fn after(self, former_secret: &str) -> Passwords {
-        Passwords { previous_key: Passwords::with_secret(former_secret).key, ..self }
+    /// For a secret that is in force.
+    pub fn of_standalone(secret: &Secret) -> Passwords {
+        let passwords = Passwords::default().after(secret);
+        Passwords { key: passwords.previous_key, previous_key: None, ..passwords }
     }
 
-    /// Also accepts ZooKeeper's passwords for these sessions.
-    pub fn but_for(self, sessions_before_secret: BTreeSet<SessionId>) -> Passwords {
-        Passwords { sessions_before_secret: Arc::new(sessions_before_secret), ..self }
+    /// While the secret is suspended, the passwords are ZooKeeper's, but those from the secret stay valid.
+    pub fn of_member(secret: &Secret) -> Passwords {
+        match secret.is_in_force() {
+            true => Passwords { are_old_passwords_kept: true, ..Passwords::of_standalone(secret) },
+            false => Passwords::default().after(secret),
+        }
+    }
+
+    /// Also accepts the passwords that clients may have from the time of `former`.
+    pub fn after(self, former: &Secret) -> Passwords {
+        let previous_key = former.phrase().and_then(|phrase| Passwords::with_secret(&phrase).key);
+        Passwords { previous_key, sessions_before_secret: former.older_sessions.clone().unwrap_or_default(), ..self }
     }
 
     pub fn of(&self, id: SessionId) -> [u8; 16] {
-        self.key.map_or_else(|| zookeeper_password(id), |key| keyed_password(key, id))
+        let key = self.key.filter(|_| !(self.are_old_passwords_kept && self.sessions_before_secret.contains(id)));
+        key.map_or_else(|| zookeeper_password(id), |key| keyed_password(key, id))
     }
 
     /// Whether `claimed` is a valid password for the session. No password is valid for id 0 (parity SE-07).
     pub fn opens(&self, id: SessionId, claimed: &[u8]) -> bool {
-        let old_passwords = [
+        let passwords = [
             self.previous_key.map(|key| keyed_password(key, id)),
-            self.sessions_before_secret.contains(&id).then(|| zookeeper_password(id)),
+            self.key.map(|key| keyed_password(key, id)),
+            (self.key.is_none() || self.sessions_before_secret.contains(id)).then(|| zookeeper_password(id)),
         ];
-        let mut accepted = old_passwords.into_iter().flatten().chain([self.of(id)]);
+        let mut accepted = passwords.into_iter().flatten();
         id != SessionId::NONE && accepted.any(|password| claimed.ct_eq(&password).into())
     }
 }

@@ -22,6 +22,9 @@ use crate::base::{SessionId, Zxid};
 /// and the leader and this follower form a quorum.
 pub const DURABLE: PacketKind = PacketKind::Unknown(1006);
 
+/// The state of the session secret, in both directions (`machines/replica/member/passwords.rs`).
+pub const SECRET_NOTICE: PacketKind = PacketKind::Unknown(1007);
+
 /// The fields that ringkeeper adds to a lease question and to its answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Terms {

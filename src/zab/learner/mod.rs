@@ -6,8 +6,8 @@
 //!     -NEWLEADER-> Settling -all durable-> Adopting -currentEpoch durable, ACK-> Ready -UPTODATE-> Live
 //! ```
 //!
-//! The learner sends nothing between ACKEPOCH and the ACK of NEWLEADER. Before that ACK, it makes the synchronized
-//! transactions durable, and then currentEpoch (ZOOKEEPER-3911, 4643, 4646, 4685).
+//! Between ACKEPOCH and the ACK of NEWLEADER, the learner sends only a notice that NEWLEADER asks for. Before that ACK,
+//! it makes the synchronized transactions durable, and then currentEpoch (ZOOKEEPER-3911, 4643, 4646, 4685).
 //!
 //! A lease is requested and granted with a REVALIDATE for `SessionId::NONE`, whose extra fields are the [`Terms`]. The
 //! learner sends the leader one summary of its touches. The leader then relays touches to a learner that votes, so that
@@ -27,7 +27,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid};
-use ringkeeper_wire::codec::lease::{DURABLE, Terms};
+use ringkeeper_wire::codec::lease::{DURABLE, SECRET_NOTICE, Terms};
 use ringkeeper_wire::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
     Revalidated, encode_touches,
@@ -116,6 +116,8 @@ pub enum LearnerEffect {
         session: SessionId,
         valid: bool,
     },
+    /// The leader's notice about the session secret.
+    Notice(Bytes),
     /// The oldest forwarded `sync` is answered.
     Synced,
     /// Close the link and look for a leader again.
@@ -438,6 +440,10 @@ impl Learner {
                 out.push(LearnerEffect::Homes(Home::decode_all(data)?));
                 Ok(())
             }
+            (_, SECRET_NOTICE) if self.stage >= LearnerStage::Settling => {
+                out.push(LearnerEffect::Notice(Bytes::copy_from_slice(data)));
+                Ok(())
+            }
             (LearnerStage::Live, DURABLE) => {
                 self.leader_durable_zxid = packet.zxid;
                 Ok(())
@@ -667,6 +673,11 @@ impl Learner {
     /// Requests a lease. [`LearnerEffect::Revalidated`] for [`SessionId::NONE`] reports the answer.
     pub fn ask_for_lease(&self, terms: Terms, out: &mut Vec<LearnerEffect>) {
         self.send(&terms.question(), out);
+    }
+
+    /// Sends a notice about the session secret. Only a leader that has asked for notices understands it.
+    pub fn send_notice(&self, notice: Bytes, out: &mut Vec<LearnerEffect>) {
+        self.send(&Packet::with(SECRET_NOTICE, Zxid::NONE, notice), out);
     }
 
     /// Asks for the notes on who made each transaction, unless that has been done.

@@ -196,6 +196,7 @@ impl Learners {
     pub(crate) fn on_new_leader_ack<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) -> bool {
         let Some(learner) = self.links.get_mut(&link) else { return false };
         learner.stage = LinkStage::Acked;
+        self.are_notices_new = true;
         if learner.has_backlog_overflowed {
             tracing::info!(
                 server = %learner.server,

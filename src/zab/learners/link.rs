@@ -150,6 +150,8 @@ pub(crate) struct LearnerLink {
     pub(super) traffic: Traffic,
     /// Whether the learner gets the records of which client made each transaction.
     pub(super) writer_notes: WriterNotes,
+    /// Its last notice about the session secret.
+    pub(super) notice: Option<Bytes>,
 }
 
 impl LearnerLink {
@@ -202,6 +204,7 @@ impl LearnerLink {
             input: PacketStream::default(),
             traffic: Traffic::default(),
             writer_notes: WriterNotes::Unwanted,
+            notice: None,
         }
     }
 

@@ -12,6 +12,7 @@ mod fault;
 mod identity;
 mod link;
 mod liveness;
+mod notices;
 mod ping_timer;
 mod sync_queue;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use link::Traffic;
 pub(super) use link::{LearnerLink, LinkStage};
 use ringkeeper_state::session::AwakeClock;
 use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
+use ringkeeper_wire::codec::lease::SECRET_NOTICE;
 use ringkeeper_wire::codec::peer::{
     Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
 };
@@ -152,6 +154,9 @@ pub struct Learners {
     log_throttle: Throttle,
     /// This server's ensemble identity. Learners with data of another ensemble are refused.
     identity: Option<Identity>,
+    /// This server's notice about the session secret, as an encoded packet.
+    notice_packet: Option<Bytes>,
+    are_notices_new: bool,
 }
 
 /// This many bytes of an incomplete packet count as a sign of life. A long packet takes its time, but a trickle of
@@ -170,6 +175,8 @@ impl Learners {
             ended: Vec::new(),
             log_throttle: Throttle::new(20, 10_000),
             identity: None,
+            notice_packet: None,
+            are_notices_new: false,
         }
     }
 
@@ -348,6 +355,7 @@ impl Learners {
                     learner.writer_notes = learner.writer_notes.max(WriterNotes::Asked);
                 }
             }
+            SECRET_NOTICE => self.on_notice(link, data, out),
             _ => {} // Unknown packets are ignored, as by ZooKeeper.
         }
         Ok(())

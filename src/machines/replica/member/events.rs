@@ -68,6 +68,7 @@ impl Member {
                     }
                 }
                 Step::Master(effect) => self.on_master_effect(effect, cx),
+                Step::ReviewSecret => self.review_secret(cx),
                 Step::CountAcks => {
                     if let Role::Leading(leader) = &mut self.role {
                         count_acks(leader, &mut self.clients, cx);
@@ -141,6 +142,7 @@ impl Member {
                 // The learners need the writer notes for `ringkeeper history`.
                 writers::send_authors_to_new_subscribers(learners, cx);
             }
+            member.review_secret(cx);
             member.tick_epoch_change(cx);
             member.expire_client_hold(cx);
             if let Role::Leading(leader) = &mut member.role {
@@ -407,6 +409,9 @@ impl Member {
             Some(LinkKind::Learner) => {
                 if let Some(mut master) = self.role.master() {
                     master.on_bytes(link, bytes, &mut self.clients, cx);
+                }
+                if self.role.learners().is_some_and(|learners| learners.take_news_of_notices()) {
+                    cx.steps.review_secret();
                 }
             }
             Some(LinkKind::Leader) => {

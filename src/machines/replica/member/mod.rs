@@ -20,6 +20,7 @@
 //! | `write_path.rs` | a client's write, from a follower to the leader and back |
 //! | `ensemble.rs`, `peers.rs` | who the other members are, and what they can do |
 //! | `writers.rs` | the notes on who made each transaction |
+//! | `passwords.rs` | the session secret that the members generate |
 //! | `known_commits.rs` | refuses a leader that lacks committed writes |
 //! | `keeper.rs` | ClickHouse Keeper's feature flags and words |
 //! | `election/` | votes, epoch files, and the change from one role to the next |
@@ -42,6 +43,7 @@ mod known_commits;
 mod leader;
 mod learner;
 mod links;
+mod passwords;
 mod peers;
 mod reconfig;
 mod report;
@@ -69,6 +71,8 @@ pub(super) use self::events::Turn;
 use self::leader::dial_checks::PortChecks;
 use self::leader::learner_sync::LearnerSync;
 use self::links::Links;
+pub(super) use self::passwords::SharedSecret;
+pub use self::passwords::Stance;
 use self::role::Role;
 use self::steps::IdleSteps;
 use crate::replica::core::Core;
@@ -87,6 +91,8 @@ pub(super) struct Member {
     pub(super) clients: Clients,
     /// The recent transactions, for synchronizing learners. Maintained in every role.
     pub(super) learner_sync: LearnerSync,
+    /// `None` if the session secret is configured.
+    pub(super) shared_secret: Option<SharedSecret>,
     /// The pending effects of the protocol machines. The queue is empty between events.
     steps: IdleSteps,
     /// The connections to other members.
@@ -127,6 +133,7 @@ impl Member {
             clients: Clients::new(&settings, core.settings.shard_count, now.mono),
             learner_sync: LearnerSync::new(core.zxids.proposed, recent, settings.catch_up.commit_log_count),
             ensemble: Ensemble::new(settings, commits, seed, now.mono),
+            shared_secret: None,
             steps: IdleSteps::default(),
             links: Links::default(),
             port_checks: PortChecks::default(),

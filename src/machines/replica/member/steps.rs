@@ -22,6 +22,8 @@ pub(crate) enum Step {
     Master(MasterEffect),
     /// Count the learners' acknowledgements; see [`Leader::commit`](ringkeeper_zab::Leader::commit).
     CountAcks,
+    /// A learner has joined, or has sent a notice about the session secret.
+    ReviewSecret,
 }
 
 impl Step {
@@ -141,6 +143,10 @@ impl Steps {
         let result = call(&mut effects);
         self.queue.extend(effects.into_iter().map(step));
         result
+    }
+
+    pub(crate) fn review_secret(&mut self) {
+        self.queue.push_back(Step::ReviewSecret);
     }
 
     pub(crate) fn count_acks(&mut self) {

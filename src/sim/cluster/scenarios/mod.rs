@@ -18,6 +18,7 @@ mod history;
 mod links;
 mod memory;
 mod one_member;
+mod passwords;
 mod promises;
 mod recovery;
 mod rollbacks;

@@ -84,9 +84,10 @@ impl Member {
             Role::Following(following) => following.suspicion.since().is_some() && following.is_up_to_date(),
             // A leader whose process was paused since its last quorum confirmation (`led`) may have been replaced.
             Role::Leading(leader) => {
-                self.false_alarms.has_paused_since(leader.led(), now)
+                let has_paused = self.false_alarms.has_paused_since(leader.led(), now)
                     && leader.is_established()
-                    && mark("a leader orders nothing after a pause")
+                    && mark("a leader orders nothing after a pause");
+                has_paused || self.shared_secret.as_ref().is_some_and(|shared| shared.makes_clients_wait(now))
             }
             Role::AwaitingDisk | Role::Looking => false,
         }

@@ -7,6 +7,7 @@ use super::learner_sync::send_snapshot;
 use crate::replica::StretchNews;
 use crate::replica::member::events::Context;
 use crate::replica::member::handlers::SyncHandler;
+use crate::replica::member::passwords::ASKS_FOR_NOTICES;
 use crate::replica::member::role::Master;
 
 impl SyncHandler<'_> {
@@ -71,16 +72,18 @@ impl SyncHandler<'_> {
     fn start_live_stream(&mut self, link: LinkId, through: Zxid, cx: &mut Context<'_>) {
         let views = self.ensemble.views();
         let credentials = &self.ensemble.voting.credentials;
+        let request = if self.master.learners().has_notice() { ASKS_FOR_NOTICES } else { "" };
         match &mut self.master {
             Master::Leader(leader) => {
                 // NEWLEADER carries the list of servers and the membership key.
-                let config = credentials.list_with_key(views.newest());
+                let config = credentials.list_with_key(views.newest()) + request;
                 cx.steps.leader(|out| leader.follow(link, through, through, &config, out));
             }
             Master::OfObservers(master) => {
                 // An observer master passes on only what is committed.
                 let is_committed = views.newest().version <= through.0;
-                let config = credentials.list_with_key(if is_committed { views.newest() } else { &views.active });
+                let config =
+                    credentials.list_with_key(if is_committed { views.newest() } else { &views.active }) + request;
                 cx.steps.master(|out| master.follow(link, through, &config, out));
             }
         }

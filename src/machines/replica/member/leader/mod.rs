@@ -124,6 +124,9 @@ impl Member {
     fn on_established(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         tracing::info!(epoch = epoch.0, "leading: a quorum has this server's data");
         self.priority.on_leading();
+        if cx.core.zxids.proposed == Zxid::ZERO {
+            self.await_first_secret(cx.now.mono);
+        }
         let core = &mut cx.core;
         self.clients.leases.touches.begin_term(cx.now.mono);
         // The timeouts in the session table begin anew (parity SE-15).
@@ -133,6 +136,7 @@ impl Member {
         core.writers.begin(Source::Ordering, core.zxids.proposed, cx.now.mono);
         self.begin_epoch(epoch, cx);
         end_orphaned_sessions(cx);
+        self.review_secret(cx);
         // A lease is extended only if a quorum knows this server's touches. Mark the touches so far as sent to the
         // voters, so that the answers to the ping below count for them.
         self.clients.leases.on_relayed(cx.now.mono);
@@ -195,6 +199,7 @@ impl Member {
                 if self.ensemble.settings.view.members.contains_key(&server) {
                     self.diagnostics.rejoins.on_joined(server, cx.now.mono);
                 }
+                self.review_secret(cx); // The answer to the learner's first notice must be ready.
                 let is_disk_stalled = self.stalls.is_stalled();
                 if let Some(mut handler) = self.sync_handler() {
                     handler.synchronize(link, server, learner_last, is_disk_stalled, cx);

@@ -104,6 +104,7 @@ impl Member {
         learner.holds_clients = self.clients.hold.is_some();
         let mut connection = LeaderConnection::new(attempts, choice);
         connection.connect_when_due(&mut self.links, self.ensemble.voting.link_ids(), cx);
+        self.forget_masters_request();
         self.role = Role::Following(Box::new(Following::new(learner, connection, now)));
         if is_new_master && self.epoch_change.is_planned() {
             // The leader expects these clients' requests through the old observer master, so they cannot stay.
@@ -145,7 +146,7 @@ impl Member {
                 &mut self.diagnostics,
                 cx,
             )?,
-            LearnerEffect::Settle { config } => handler.on_new_leader(&config, cx),
+            LearnerEffect::Settle { config } => self.on_new_leader(&config, cx),
             LearnerEffect::Adopt { epoch } => handler.adopt_epoch(Epoch(epoch), &mut self.data.epochs, cx),
             LearnerEffect::Live { epoch } => {
                 handler.on_up_to_date(Epoch(epoch), cx);
@@ -174,6 +175,7 @@ impl Member {
             LearnerEffect::Ping { zxid } => handler.on_ping(zxid, cx),
             LearnerEffect::Revalidated { session: LEASE_REQUEST, .. } => handler.on_lease_granted(cx)?,
             LearnerEffect::Revalidated { session, valid } => handler.on_revalidated(Revalidated { session, valid }, cx),
+            LearnerEffect::Notice(notice) => self.on_masters_notice(&notice, cx),
             LearnerEffect::Synced => handler.on_synced(cx),
 
             // The end of the epoch. `Prepare` asks this server to lead the next one.
@@ -195,6 +197,13 @@ impl Member {
             }
         }
         Ok(())
+    }
+
+    fn on_new_leader(&mut self, config: &[u8], cx: &mut Context<'_>) {
+        if let Some(mut handler) = self.follow_handler() {
+            handler.on_new_leader(config, cx);
+        }
+        self.greet_with_secret(&String::from_utf8_lossy(config), cx);
     }
 
     /// After UPTODATE, starts to serve clients and observers, and resumes the waiting clients.
