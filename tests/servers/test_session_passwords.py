@@ -198,7 +198,9 @@ def test_none_suspends_the_secret_and_a_configured_one_replaces_it(ensemble):
 
 def test_a_migration_keeps_its_way_back_until_it_is_finished(ensemble):
     servers.install("debian", "jars39")
-    cluster = with_admin_ports(ensemble(["apache39"] * 3, server=Pod, start=False, settings=LONG)).__enter__()
+    # Apache can elect itself with outdated votes, and then waits for followers until initLimit. So keep that short.
+    cluster = ensemble(["apache39"] * 3, server=Pod, start=False, settings=LONG, tick=1000, init=15, sync=60, calm=True)
+    with_admin_ports(cluster).__enter__()
     sessions = Sessions(cluster)
     sessions.step()
     for kind in "ringkeeper", "apache39", "ringkeeper":
