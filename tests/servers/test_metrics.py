@@ -36,6 +36,7 @@ ELSEWHERE = {
     "ringkeeper_disk_low": ("ensemble/test_space.py", 'gauge(server, "low") == 1'),
     "ringkeeper_disk_purges": ("ensemble/test_space.py", 'gauge(server, "purges") > 0'),
     "ringkeeper_log_lines_dropped": ("blackbox/log.rs", "assert!(counted > 0)"),
+    "ringkeeper_writes_missing": ("servers/test_missing_writes.py", '"ringkeeper_writes_missing") for it in three.members] == [1, 0, 0]'),
 }
 
 

@@ -155,7 +155,7 @@ def test_a_member_whose_epoch_is_above_an_apache_leaders_keeps_the_writes(ensemb
     assert metric(three[1], "ringkeeper_writes_missing") == 1
 
     three[1].stop()
-    (old := three[1].data / "old").mkdir()
+    (old := three[1].data / "before-recovery.0").mkdir()
     (three[1].data / "ringkeeper").rename(old / "ringkeeper")
     start(three, three[1])
     assert (names(three[1]), on_disk(desk, old)) == ({"newer"}, LOST)

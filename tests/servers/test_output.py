@@ -44,7 +44,7 @@ def test_every_command_ends_with_its_own_code_in_a_closed_pipe(ensemble):
     running = {
         "--help": 0, "help start": 0, "explain": 0, "completions bash": 0, "cert tls localhost": 0, "super-user password": 0,
         f"profile set one --server {server.where}": 0, "profile list": 0, f"check-config {server.cfg}": 0, f"tune {server.cfg}": 0,
-        "status --wait 30s": 0, f"health {server.cfg}": 0, "slow": 0, "member list": 0, "ok-to-stop 1": 0,
+        "status --wait 30s": 0, f"health {server.cfg}": 0, "slow": 0, "member list": 0, "ok-to-stop 1": 0, "rejoin 1": 0,
         "shell touch /a": 0, "shell rm /a": 0, "undo /a --yes": 0, "backup save saved": 0, "backup verify saved": 0,
         f"bench --server {server.where} --duration 100ms --warmup 0s": 0, "handover": 0,
         "shell ls /": SIGPIPE, "shell cp -r /a json:-": SIGPIPE, "history /a": SIGPIPE, "access refusals": SIGPIPE,

@@ -107,7 +107,7 @@ def test_replaced_data_is_not_exported_without_its_journal(ensemble, tmp_path):
         client.create("/only-copy")
     desk.run("backup", "restore", tmp_path / "backup", "--yes", env=SUPER)
     [aside] = directories(server)
-    for words in ("export", "--data-dir", aside, tmp_path / "out"), ("inspect", aside):
-        assert "--data-log-dir" in desk.run(*words, code=1)
+    for words, code in (("export", "--data-dir", aside, tmp_path / "out"), 3), (("inspect", aside), 1):
+        assert "--data-log-dir" in desk.run(*words, code=code)
     desk.run("export", "--data-dir", aside, "--data-log-dir", server.data_log / "ringkeeper" / aside.name, tmp_path / "out")
     assert "/only-copy" in desk.run("inspect", tmp_path / "out", "--znodes", "/")
