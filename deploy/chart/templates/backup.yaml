@@ -33,8 +33,8 @@ spec:
       {{- $variables = append $variables (dict "name" (printf "RINGKEEPER_%s_STORE_PASSWORD_FILE" $word) "value" (print "/tls/" $password)) }}
     {{- end }}
   {{- end }}
-  {{- /* Your own certificate for clients may name only the Service. */}}
-  {{- if and (eq $side "client") $tls.existingSecret }}{{ $variables = append $variables (dict "name" "RINGKEEPER_ANY_HOST_NAME" "value" "true") }}{{ end }}
+  {{- /* Your own certificate need not name the pods: it may name only the Service, or nothing that members verify. */}}
+  {{- if $tls.existingSecret }}{{ $variables = append $variables (dict "name" "RINGKEEPER_ANY_HOST_NAME" "value" "true") }}{{ end }}
   {{- $volumes = append $volumes (dict "name" "tls" "projected" (dict "sources" $sources)) }}
   {{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/tls" "readOnly" true) }}
 {{- end }}

@@ -26,10 +26,14 @@ fn ports(config: &Config) -> Vec<(&'static str, String)> {
     let (plain, secure) = (config.client.client_addr, &config.client.secure);
     let mut keys = Vec::from_iter(plain.or(secure.addr).map(|it| ("server", local_address(it).to_string())));
     keys.retain(|(_, server)| server != ringkeeper_client::ConnectArgs::DEFAULT_SERVER);
-    let admin = config.http.admin.iter().filter(|it| it.speaks_plain);
-    keys.extend(admin.map(|it| ("admin", format!("http://{}", local_address(it.address)))));
     // If the server has only a TLS port, connect with the server's own key store and trust store.
-    if plain.is_none() && secure.tls.trust_store.location.is_some() {
+    let uses_stores = plain.is_none() && secure.tls.trust_store.location.is_some();
+    if let Some(admin) = config.http.admin.as_ref().filter(|it| it.speaks_plain) {
+        // `http://` lets the password go to the other members unencrypted, so it is only for a port that needs it.
+        let has_tls = uses_stores && admin.tls.as_ref().is_some_and(|it| it.key_store == secure.tls.key_store);
+        keys.push(("admin", format!("{}{}", if has_tls { "" } else { "http://" }, local_address(admin.address))));
+    }
+    if uses_stores {
         let files = [
             ("trust-store", &secure.tls.trust_store.location),
             ("trust-store-password-file", &secure.tls.trust_store.password_path),
