@@ -36,6 +36,12 @@ def delete_hbase(site, server):
     return owner
 
 
+def remove_admin_key(server):
+    """The tests run as root on the server's host, so the key would make any login an operator."""
+    [key] = server.directory.rglob("admin-key")
+    key.unlink()
+
+
 def assert_restored(owner):
     for path, acl in TREE.items():
         assert owner.get(path)[0] == path.encode()
@@ -47,6 +53,7 @@ def test_history_undo_and_backup_act_as_the_kerberos_user(site):
     server = site.standalone("admin.rateLimiterIntervalInMS=0\n")
     owner = delete_hbase(site, server)
     owner.ask(wire.SET_ACL, "/", wire.set_acl("/", PUBLIC))
+    remove_admin_key(server)
     backup = site.folder / "backup"
     assert "/hbase/table/orders" in with_kerberos("history", "-r", "/hbase")
 
@@ -59,8 +66,14 @@ def test_history_undo_and_backup_act_as_the_kerberos_user(site):
     assert_restored(owner)
 
     site.kinit(HBASE)
+    assert "Not authorized" in with_kerberos("backup", "save", backup, code=None), "all permissions on / make an operator"
+    server.cluster.settings += "superUser=hbase\n"
+    server.restart()
+    remove_admin_key(server)
     with_kerberos("backup", "save", backup)
-    owner.delete("/hbase/table/orders")
+    with KerberosClient(server) as client:
+        client.log_in()
+        client.delete("/hbase/table/orders")
     with_kerberos("backup", "restore", backup, "--yes")
     with KerberosClient(server) as client:
         client.log_in()
@@ -71,7 +84,7 @@ def test_a_login_that_cannot_be_used_changes_nothing(site):
     site.add_realm([SERVICE, HBASE])
     server = site.standalone()
     owner = delete_hbase(site, server)
-    # The root is open, so an anonymous command on this host could save and restore.
+    # With the admin key, an anonymous command on this host could save and restore.
     backup = site.folder / "backup"
     run("ringkeeper", "backup", "save", backup, "--admin", LOCAL_ADMIN)
     owner.create("/later")
@@ -95,11 +108,10 @@ def test_a_login_that_cannot_be_used_changes_nothing(site):
 
 def test_backup_acts_as_a_sasl_user(site, monkeypatch):
     site.add_realm([])
-    server = site.standalone()
+    server = site.standalone("superUser=hbase\n")
     server.jaas.write_text('Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_hbase="right"; };')
     server.restart()
-    with server.connect() as client:
-        client.ask(wire.SET_ACL, "/", wire.set_acl("/", PUBLIC))
+    remove_admin_key(server)
     backup, login = site.folder / "backup", ("--admin", f"http://{ADMIN}", "--login", "sasl", "--user", "hbase")
     monkeypatch.delenv("RINGKEEPER_SERVER")
     monkeypatch.setenv("RINGKEEPER_PASSWORD", "wrong")

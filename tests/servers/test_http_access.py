@@ -214,7 +214,7 @@ def test_no_password_and_no_key_goes_to_a_stranger(host, user, answer, stack, tm
     add_addresses()
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}/data\nclientPort=2181\nadmin.serverPort=9090\n")
     start(stack, tmp_path, "serve", "zoo.cfg")
-    record = Path(stack.enter_context(tempfile.NamedTemporaryFile()).name)
+    record = Path(stack.enter_context(tempfile.NamedTemporaryFile()).name)  # noqa: SIM115 (the stack closes it)
     impostor(stack, record, host, user, answer)
     run_commands(tmp_path, "--server", f"{host}:2181")
     if host == HOST:

@@ -109,8 +109,8 @@ pub(super) fn differences(version: Option<Version>, config: &Config, lacks_admin
                 && (http.snapshot_enabled || http.restore_enabled)
                 && (lacks_admin_port || may_precede(Version(3, 9, 0))),
             "The admin port gains the commands snapshot and restore, which Apache has only from 3.9 on.\n\
-             While the ACL of / is open, any user who reaches that port, such as a local one, can read and replace all znodes.\n\
-             Restrict the ACL of /. Or add admin.snapshot.enabled=false and admin.restore.enabled=false, which disables `backup`.",
+             They serve the super user, and local users who can read the data directory.\n\
+             To disable them, and `backup` with them, add admin.snapshot.enabled=false and admin.restore.enabled=false.",
         ),
         (
             has_admin && may_precede(Version(3, 6, 0)),
@@ -119,7 +119,7 @@ pub(super) fn differences(version: Option<Version>, config: &Config, lacks_admin
         (
             has_admin,
             "The admin port gains a console and a history of past values, subject to ACLs: `ringkeeper help history`.\n\
-             A caller with all permissions on / can also disconnect clients and move the leadership there.",
+             The super user, or a local user who can read the data directory, can also disconnect clients and move the leadership.",
         ),
         (
             has_default_tls && version.is_none_or(|it| it >= Version(3, 9, 2)),
