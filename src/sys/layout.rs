@@ -18,6 +18,8 @@ pub const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
 pub const SESSION_SECRET: &str = "session-secret";
 /// An empty file beside the snapshots. While it exists, the ensemble keeps Apache's session passwords for a rollback.
 pub const MIGRATING: &str = "migrating";
+/// An empty file in `dataDir`. It records that the certificates of all members have named their hosts.
+pub const HOST_NAMES_VERIFIED: &str = "host-names-verified";
 /// The name prefix of the directories in which `recover` keeps old files.
 pub const BEFORE_RECOVERY: &str = "before-recovery.";
 /// The prefix of the directories in [`OURS`] that hold replaced data.

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use ringkeeper_sys::durable::TEMPORARY_PREFIX;
+use ringkeeper_sys::layout::HOST_NAMES_VERIFIED;
 
 use super::AdoptArgs;
 use super::account::Account;
@@ -16,7 +17,7 @@ use super::units::{self, RINGKEEPER_UNIT, RINGKEEPER_USER};
 
 /// Whether a migration, a server or mkfs creates this entry in a data directory.
 pub(super) fn is_ringkeeper_entry(name: &str) -> bool {
-    ["ringkeeper", "myid", "imported", "initialize", "lost+found"].contains(&name)
+    ["ringkeeper", "myid", "imported", "initialize", "lost+found", HOST_NAMES_VERIFIED].contains(&name)
         || name.strip_prefix("ringkeeper.").is_some_and(|suffix| suffix.parse::<u64>().is_ok())
         || [TEMPORARY_PREFIX, "zookeeper_audit.log"].iter().any(|it| name.starts_with(it))
 }

@@ -9,9 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringkeeper_config::quorum::DefaultVerification;
 use ringkeeper_sys::durable;
-
-/// In `dataDir`.
-const FILE_NAME: &str = "host-names-verified";
+use ringkeeper_sys::layout::HOST_NAMES_VERIFIED;
 
 /// What messages call the cause of the verification.
 pub(super) const SETTING: &str = "the default of ssl.quorum.hostnameVerification";
@@ -25,7 +23,7 @@ pub struct HostNames {
 impl HostNames {
     /// Blocks.
     pub(crate) fn read(data_dir: &Path, scope: DefaultVerification) -> HostNames {
-        let file = data_dir.join(FILE_NAME);
+        let file = data_dir.join(HOST_NAMES_VERIFIED);
         HostNames { is_enforced: file.exists().into(), file, scope }
     }
 
