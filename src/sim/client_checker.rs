@@ -96,8 +96,8 @@ pub(crate) struct ClientChecker {
     pub ids: Vec<Id>,
     /// The access rules of the connection's shard, with their reloads.
     pub rules: RuleHistory,
-    /// Passwords cannot be predicted, and the client sends the one that it was last given.
-    pub has_secret: bool,
+    /// The password that the client was last given. `None` if passwords follow from the session id.
+    pub given_password: Option<[u8; 16]>,
     /// The client has asked for linearizable reads.
     is_linearizable: bool,
     /// The connection is hostile: it may send requests whose answer cannot be predicted.
@@ -145,7 +145,7 @@ impl ClientChecker {
             pending: VecDeque::new(),
             ids: vec![Id::new("ip", address)],
             rules: RuleHistory::default(),
-            has_secret: false,
+            given_password: None,
             is_linearizable: false,
             hostile,
             checked_bytes: 0,
@@ -238,6 +238,7 @@ impl ClientChecker {
         context: &mut ServerContext<'_>,
     ) -> Result<(), Failure> {
         let welcome = ConnectResponse::decode(payload, hello.old).map_err(|error| error.to_string())?;
+        let is_password_right = hello.password == self.given_password.unwrap_or_else(|| password(hello.session));
         if welcome.session == 0 {
             if welcome.timeout_ms != 0 || welcome.password != [0; 16] || hello.session == 0 {
                 return Err(format!("refused {hello:?} with {welcome:?}").into());
@@ -245,22 +246,19 @@ impl ClientChecker {
             // The refusal is wrong only if the session existed both when the client connected and now. A session that
             // was still local at first was unknown to the other members, so they were right to refuse it.
             let lives_at = |zxid| context.model.session_at(hello.session, zxid).is_some();
-            if (self.has_secret || hello.password == password(hello.session))
-                && lives_at(self.committed_at_connect)
-                && lives_at(context.durable)
-            {
+            if is_password_right && lives_at(self.committed_at_connect) && lives_at(context.durable) {
                 return Err(violation!([50], "session {:#x} exists, but is reported as expired", hello.session));
             }
             self.phase = ConnPhase::Closed;
             return Ok(());
         }
         let clamped = hello.timeout_ms.clamp(context.min_timeout_ms, context.max_timeout_ms);
-        if welcome.timeout_ms != clamped || !self.has_secret && welcome.password != password(welcome.session) {
+        if welcome.timeout_ms != clamped
+            || self.given_password.is_none() && welcome.password != password(welcome.session)
+        {
             return Err(format!("{hello:?} was granted {welcome:?}").into());
         }
-        if hello.session != 0
-            && (welcome.session != hello.session || !self.has_secret && hello.password != welcome.password)
-        {
+        if hello.session != 0 && (welcome.session != hello.session || !is_password_right) {
             return Err(violation!([18], "{hello:?} was granted {welcome:?}"));
         }
         // The session must have existed when the handshake was granted, but the reply has no zxid, so check a range. If

@@ -60,7 +60,8 @@ impl<M: Machine> Cluster<M> {
                 let mut settings = self.plan.shard_settings(shard);
                 settings.passwords =
                     ringkeeper_state::session::Passwords::of_member(&self.members[member].epochs.secret);
-                Shard::new(settings, tree, Zxid(zxid.max(0)), now.mono).in_pool(&pool).sorting_from(3) // Cache listings from three children on, because the trees are small.
+                // Cache listings from three children on, because the trees are small.
+                Shard::new(settings, tree, Zxid(zxid.max(0)), now.mono).in_pool(&pool).sorting_from(3)
             })
             .collect();
         let boot_us = self.now_us;

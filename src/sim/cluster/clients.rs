@@ -219,7 +219,9 @@ impl<M: Machine> Cluster<M> {
         self.next_link += 1;
         let mut checker = ClientChecker::new(shard as u16, conn, hello, address, client.is_none());
         checker.rules = RuleHistory::new(self.access.in_force(member, shard));
-        checker.has_secret = self.plan.shares_secret;
+        // A connection without a client has been given no password.
+        checker.given_password =
+            self.plan.shares_secret.then(|| client.map_or([0xff; 16], |number| self.clients[number].password));
         checker.committed_at_connect = self.ground_truth.committed();
         let is_secure = client.is_some() && self.plan.secure && self.rng.chance(500);
         if client.is_some() && !is_secure {

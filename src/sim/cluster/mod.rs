@@ -232,6 +232,8 @@ pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violati
         Some(Sabotage::NeverPurges) => Plan::draw_small_disks,
         Some(Sabotage::CountsNoFiles) => Plan::draw_few_files,
         Some(Sabotage::HidesDamage | Sabotage::TrustsEmptyDisks | Sabotage::NoIdentities) => Plan::draw_lost_disks,
+        // These are not the seeds of the shared session, whose client computes its password.
+        None if seed % 10 % 4 == 3 => Plan::draw_session_secret,
         _ => Plan::draw,
     };
     run_traced(Options { seed, sabotage, trace: false }, |options| {

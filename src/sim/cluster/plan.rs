@@ -220,6 +220,10 @@ impl Plan {
         Plan { lost_disks: true, ..Plan::draw(rng) }
     }
 
+    pub(super) fn draw_session_secret(rng: &mut Rng) -> Plan {
+        Plan { shares_secret: true, ..Plan::draw(rng) }
+    }
+
     /// A run with the smallest disks that [`Plan::draw`] gives.
     pub(super) fn draw_small_disks(rng: &mut Rng) -> Plan {
         Plan { disk_bytes: Some(DISK_BYTES_MIN), ..Plan::draw(rng) }
