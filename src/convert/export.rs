@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use ringkeeper_machines::replica::{BootError, BootMedia, Inventory, Rebuilt, rebuild, verify_journal};
+use ringkeeper_state::session::Secret;
 use ringkeeper_state::snapshot;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Zxid;
@@ -38,6 +39,12 @@ pub fn check_export(media: &dyn BootMedia, options: ExportOptions) -> Result<(),
     }
     let read = || rebuild(media, &Inventory::take(media)?, tree_rules(), None, 1, |_, _| {});
     read().or_else(|_| read()).map_or(Ok(()), |rebuilt| options.check(&rebuilt.state.tree))
+}
+
+/// The generated session secret of the server in `data_dir`, if new sessions get their passwords from it.
+pub fn secret_in_force(data_dir: &Path) -> Option<Secret> {
+    let file = data_dir.join(files::OURS).join(ringkeeper_sys::layout::SESSION_SECRET);
+    Secret::parse(&std::fs::read_to_string(file).ok()?).filter(Secret::is_in_force)
 }
 
 /// Exports `data_dir` to `apache_dir/version-2`, which must not contain data yet. The server must be stopped. `media`
@@ -89,6 +96,15 @@ pub fn export(
             "{} ends in a torn write at offset {offset}; that write is not exported",
             segment.file_name()
         ));
+    }
+    if let Some(older) = secret_in_force(data_dir).and_then(|secret| secret.older_sessions)
+        && state.sessions.keys().any(|id| !older.contains(*id))
+    {
+        remarks.push(
+            "Apache will report the sessions whose passwords come from the session secret as expired. To keep them, first \
+             run this server with ringkeeper.sessionSecret=none, and convert its data again"
+                .to_owned(),
+        );
     }
     let written = files::in_new_dir(&target, || {
         let mut file = files::NewFile::create(&target, &format!("snapshot.{:x}", state.zxid.0))?;

@@ -26,13 +26,13 @@ use std::time::{Duration, Instant};
 pub use apache_log::each_apache_transaction;
 pub use apache_snapshot::{backup_bytes, read_backup_within, write_backup};
 pub use compression::is_packed;
-pub use export::{ExportOptions, check_export, export};
+pub use export::{ExportOptions, check_export, export, secret_in_force};
 pub use import::{
     ImportOptions, import, needs_logs, read_apache, read_apache_snapshot, rehearse_import, write_snapshot,
 };
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_wire::base::{HashSecret, Zxid};
-pub use take_over::{Holdings, TakeOver, Volume, finish_migration, give_back, take_over};
+pub use take_over::{Holdings, TakeOver, Volume, finish_migration, give_back, mark_as_migrating, take_over};
 
 /// The rules for reading znodes. Extended types are on by default, because TTL znodes are refused without them.
 pub fn tree_rules() -> TreeRules {

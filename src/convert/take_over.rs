@@ -145,6 +145,12 @@ pub fn finish_migration(data_dir: &Path) -> Result<(), ConvertError> {
     durable::remove(&ours.join(layout::MIGRATING)).map_err(io_error(&ours))
 }
 
+/// Begins a migration, or takes [`finish_migration`] back. The server may be running.
+pub fn mark_as_migrating(data_dir: &Path) -> Result<(), ConvertError> {
+    let marker = data_dir.join(OURS).join(layout::MIGRATING);
+    durable::replace(&marker, b"").map_err(io_error(&marker))
+}
+
 impl Volume<'_> {
     fn has_journal(&self) -> bool {
         Contents::of(&self.journal_dir.join(OURS)).journal
@@ -202,8 +208,7 @@ impl Volume<'_> {
             }
         }
         if !self.has_journal() {
-            let marker = ours.join(layout::MIGRATING);
-            durable::replace(&marker, b"").map_err(io_error(&marker))?;
+            mark_as_migrating(self.data_dir)?;
         }
         let suffix = format!("imported-{:x}", zxid.0);
         let mut report = |archive: PathBuf| {

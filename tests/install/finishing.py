@@ -1,5 +1,6 @@
 """A migration keeps the host's layout and protections, and survives the removal of Apache. Runs under a real systemd."""
 
+import contextlib
 import shutil
 import zlib
 from functools import partial
@@ -135,6 +136,7 @@ def back_after_finish_follows_moved_data_and_can_be_given_up():
             sed -i s,/srv/first,/srv/second, /etc/ringkeeper/zoo.cfg; sh plan finish
             cat /dev/zero >/var/zk/filler || true""")
         refuses(host, "sh plan back", "sh plan start")
+        host.run("cd /srv/second/ringkeeper; touch migrating; sh /root/plan finish; test ! -e migrating")
         host.run("sh plan start; ringkeeper shell stat /new; rm /var/zk/filler; sh plan back; ringkeeper shell stat /new")
         expect(host.server()[0] == "Apache", "Apache does not serve")
 
@@ -146,6 +148,7 @@ def nothing_foreign_is_taken_over():
         until("the second server", lambda: host.succeeds("ringkeeper shell create /two -s localhost:2182"))
         for flag in "--config-dir", "--data-dir", "--data-log-dir":
             refuses(host, f"mkdir -p /ssd/broker; ringkeeper adopt /opt/zk/one.cfg {flag} /ssd", "has other contents")
+        host.run("mkdir -p /srv/used; touch /srv/used/host-names-verified; ringkeeper adopt /opt/zk/one.cfg --data-dir /srv/used")
         second = "ringkeeper adopt /opt/zk/two.cfg --config-dir /etc/two --data-dir /var/lib/two"
         host.run(f"{second} >second; sh second prepare; ringkeeper adopt /opt/zk/one.cfg >plan; {MOVE}")
         for script in second, "sh second prepare", "sh second stop", "sh second back":
@@ -234,6 +237,42 @@ def an_ensemble_finishes_under_load():
         return f"{len(written)} writes and the session kept"
 
 
+def an_ensemble_goes_back_after_finish():
+    with three_hosts([partial(debians_package, login="")] * 3, "") as hosts, contextlib.ExitStack() as clients:
+        for step in "ringkeeper adopt {} >plan; sh plan prepare; sh plan move", "sh plan finish":
+            for host in hosts:
+                host.run(step.format(host.zoo_cfg))
+        secret = "/var/lib/ringkeeper/ringkeeper/session-secret"
+        until("the session secret", lambda: all(host.succeeds(f"test -s {secret} && ! grep suspended {secret}") for host in hosts))
+        # Each client stays with its member until that goes back, and then finds only Apache.
+        for host in hosts:
+            clients.enter_context(writing(host.address))
+        for host in hosts:
+            host.run("sh plan back")
+        expect([host.server()[0] for host in hosts] == ["Apache"] * 3, "other servers run")
+
+
+def the_unit_tells_local_users_apart():
+    """Server 2 changes its user, as it does on the way back to Apache."""
+    settings = "tickTime=500\ninitLimit=20\nsyncLimit=10\nserver.1=127.0.0.1:2881:3881\nserver.2=127.0.0.1:2882:3882\n"
+    with Host(1) as host:
+        def start_second(user):
+            host.run(f"systemctl stop second || true; chown -R {user}: /var/second")
+            host.enable("second", f"User={user}\nExecStart=/usr/bin/ringkeeper serve /var/second/zoo.cfg")
+            host.run("systemctl daemon-reload; systemctl restart second")
+
+        host.put("/etc/ringkeeper/zoo.cfg", f"dataDir=/var/lib/ringkeeper\nclientPort=2181\n{settings}")
+        host.put("/var/second/zoo.cfg", f"dataDir=/var/second\nclientPort=2182\nadmin.enableServer=false\n{settings}")
+        host.run("""id zookeeper || useradd -r zookeeper; install -d -o ringkeeper -g ringkeeper /var/lib/ringkeeper
+            echo 1 >/var/lib/ringkeeper/myid; echo 2 >/var/second/myid; systemctl restart --no-block ringkeeper""")
+        for user in "ringkeeper", "zookeeper":
+            start_second(user)
+            until(f"a member of the user {user}", partial(host.succeeds, "ringkeeper shell stat / -s localhost:2182"))
+        start_second("kafka")
+        refusal = "journalctl -u ringkeeper | grep -E 'who runs (a|no) member'"
+        until("the refusal of another user", partial(host.succeeds, refusal))
+
+
 def checks():
     removals = [(f"removal of {name}", partial(apache_is_removed, layout)) for name, layout in named(*LAYOUTS)]
     returns = [(f"back to {name} after finish", partial(back_works_after_finish, layout)) for name, layout in named(*LAYOUTS)]
@@ -242,4 +281,5 @@ def checks():
         stop_spares_the_rest_of_a_supervised_program,
         every_kind_of_file_is_copied, data_stays_on_its_volumes, nothing_foreign_is_taken_over, the_import_is_rehearsed,
         the_protections_of_the_running_version_count, back_returns_apache_to_supervisord, an_ensemble_finishes_under_load,
+        an_ensemble_goes_back_after_finish, the_unit_tells_local_users_apart,
     )

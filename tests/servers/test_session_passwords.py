@@ -196,6 +196,30 @@ def test_none_suspends_the_secret_and_a_configured_one_replaces_it(ensemble):
     await_finding(cluster[1], "")
 
 
+def test_none_on_one_member_prepares_all_clients_for_apache(ensemble, tmp_path):
+    cluster = ensemble(3, settings=LONG)
+    await_protection(cluster)
+    first, *others = sorted(cluster.members, key=lambda it: it.mode == "leader")
+    clients = [it.connect(timeout_ms=120_000) for it in others]
+    cluster.wait_serving()
+
+    def export(name):
+        first.stop()
+        words = [servers.ringkeeper_binary(), "export", "--data-dir", first.data, tmp_path / name]
+        return subprocess.run(words, capture_output=True, text=True, check=True).stdout
+
+    with first.connect() as witness:
+        witness.create("/the-sessions-have-arrived")
+    assert "as expired" in export("early")
+    first.settings += "ringkeeper.sessionSecret=none\n"
+    first.restart()
+    for member, client in zip(others, clients, strict=True):
+        wait_for(f"{member} closes the connection", lambda: f"{client.session:x}" not in member.word("cons"), 30)  # noqa: B023
+        client.connect(member.address)
+        assert client.password == apaches_password(client.session)
+    assert "as expired" not in export("prepared")
+
+
 def test_a_migration_keeps_its_way_back_until_it_is_finished(ensemble):
     servers.install("debian", "jars39")
     # Apache can elect itself with outdated votes, and then waits for followers until initLimit. So keep that short.

@@ -9,10 +9,11 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::time::SystemTime;
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime};
 
 use ringkeeper_config::{Config, Request};
-use ringkeeper_convert::{ExportOptions, blocker, check_export};
+use ringkeeper_convert::{ExportOptions, blocker, check_export, mark_as_migrating, secret_in_force};
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::durable;
 use ringkeeper_sys::{errln, outln};
@@ -27,6 +28,12 @@ use super::process::Launch;
 use super::record::Phase;
 use super::units::{self, IGNORE_DEPENDENCIES, RINGKEEPER_UNIT, systemctl};
 use super::{Outcome, at};
+
+/// A running member notices within seconds that its migration has been reopened.
+const SUSPENSION_WAIT: Duration = Duration::from_secs(30);
+
+/// Java's client may pause for 2 s before it reconnects.
+const RECONNECTION_WAIT: Duration = Duration::from_secs(3);
 
 /// Returns this host to Apache from any phase of the migration. An interrupted attempt continues at the recorded phase.
 pub(super) fn back(host: &mut Host) -> Outcome {
@@ -157,9 +164,31 @@ fn export_dir(host: &Host) -> PathBuf {
     host.apache.data_dir.join("export.ringkeeper")
 }
 
+/// After `finish`, clients have passwords that Apache refuses. Reopening the migration makes an ensemble replace them.
+fn return_to_apaches_passwords(host: &Host) -> Outcome {
+    let is_in_force = || secret_in_force(&host.args.data_dir).is_some();
+    if is_in_force() && host.apache.config.ensemble.is_some() && host.ringkeeper_process().is_some() {
+        errln!(
+            "Clients now reconnect to get Apache's session passwords. To undo that, run: {}",
+            host.command("finish")
+        );
+        mark_as_migrating(&host.args.data_dir)?;
+        let deadline = Instant::now() + SUSPENSION_WAIT;
+        while is_in_force() && Instant::now() < deadline {
+            sleep(Duration::from_millis(100));
+        }
+        sleep(RECONNECTION_WAIT);
+    }
+    if is_in_force() {
+        errln!("Warning: clients whose passwords come from the session secret will lose their sessions at Apache.");
+    }
+    Ok(())
+}
+
 /// Stops ringkeeper, and exports its data into a subdirectory of Apache's dataDir.
 fn export(host: &mut Host) -> Outcome<Quorum> {
     check_before_stop(host)?;
+    return_to_apaches_passwords(host)?;
     let mut quorum = Quorum::MayBeMissing;
     if host.apache.has_three_or_more_voters() && host.ringkeeper_process().is_some() {
         let advice = format!(

@@ -76,9 +76,13 @@ pub(super) fn finish(args: AdoptArgs) -> Outcome {
         ringkeeper_convert::finish_migration(&step.args.data_dir)?;
         step.record.phase = Phase::Finished;
         step.record.save(&step.args.config_dir)?;
-    } else if let Some(unit) = record.unit.filter(|it| it.is_stand_in()) {
+    } else {
         // Redo the stand-in. If release 0.6.0 wrote it, it still inherits settings from Apache's unit.
-        unit.keep_stand_in()?;
+        record.unit.iter().filter(|it| it.is_stand_in()).try_for_each(|unit| unit.keep_stand_in())?;
+        // A `back` that was given up has reopened the migration.
+        if let Some([data_dir, _]) = disks::configured(&args.zoo_cfg()) {
+            ringkeeper_convert::finish_migration(&data_dir)?;
+        }
     }
     outln!("The migration of this host is finished. Apache can be removed. The step `back` works only until then.");
     Ok(())

@@ -360,7 +360,7 @@ fn import(host: &Host) -> Outcome {
             format!("Apache had reached zxid {reported_zxid}, but its files end at {}", report.last_zxid).into()
         );
     }
-    write(&ringkeeper_dirs[0].join(ringkeeper_sys::layout::MIGRATING), b"", 0o644)?;
+    ringkeeper_convert::mark_as_migrating(&args.data_dir)?;
     copy_epochs_and_owner(&ringkeeper_dirs[0], &host.apache_dirs()[0], &args.data_dir)?;
     blocker::place(&host.blocker_dir())?;
     let advice = "Apache was started during the import: run the step stop again";

@@ -257,7 +257,7 @@ impl Shard {
             ToShard::Serve(service) => self.on_serve(service, out),
             ToShard::Lease(lease) => self.liveness.on_lease(lease, &mut self.clients, now, out),
             ToShard::MovePending(conn) => self.on_move_pending(conn),
-            ToShard::Passwords(passwords) => self.settings.passwords = *passwords,
+            ToShard::Passwords { passwords, recalls } => self.on_passwords(*passwords, recalls, out),
             ToShard::KeeperWrites(are_on) => self.committed.flags.has_keeper_writes = are_on,
             // The replica has rebuilt its tree to drop uncommitted proposals. This shard never applied those, so the
             // content is the same, and the reads in progress can finish.
@@ -294,6 +294,17 @@ impl Shard {
             .map(|c| c.id)
             .collect();
         for conn in clients {
+            self.clients.close(conn, out);
+        }
+    }
+
+    /// Only a handshake can give a client another password, so a recall closes its connection.
+    fn on_passwords(&mut self, passwords: ringkeeper_state::session::Passwords, recalls: bool, out: &mut Effects) {
+        let former = std::mem::replace(&mut self.settings.passwords, passwords);
+        let has_changed = |session| former.of(session) != self.settings.passwords.of(session);
+        let recalled =
+            self.clients.conns.iter().filter(|c| recalls && c.phase == Phase::Live && has_changed(c.session));
+        for conn in Vec::from_iter(recalled.map(|c| c.id)) {
             self.clients.close(conn, out);
         }
     }

@@ -49,7 +49,12 @@ impl<M: Machine> Cluster<M> {
         }
         let replica = this.server.as_mut().and_then(|server| server.machine.replica());
         if let Some(replica) = replica.filter(|_| self.plan.shares_secret && !this.epochs.is_old_release) {
-            replica.share_secret(this.epochs.secret.clone(), std::array::from_fn(|at| fresh[at]), false, false);
+            replica.share_secret(
+                this.epochs.secret.clone(),
+                std::array::from_fn(|at| fresh[at]),
+                false,
+                this.epochs.is_migrating,
+            );
         }
     }
 

@@ -31,6 +31,8 @@ pub struct EpochFiles {
     pub secret: ringkeeper_state::session::Secret,
     /// The member is started as a release that generates no session secret, despite `Plan::shares_secret`.
     pub is_old_release: bool,
+    /// The file `migrating`.
+    pub is_migrating: bool,
     /// The `has-journal` files in dataDir and in dataLogDir, which record how far the journal and the epochs have got.
     pub progress_files: [Option<JournalProgress>; 2],
     /// The stored id of the ensemble to which the data belongs.

@@ -103,8 +103,9 @@ pub enum ToShard {
     MovePending(ConnId),
     /// Whether every voter supports ClickHouse Keeper's additional writes, so that they may be announced to clients.
     KeeperWrites(bool),
-    /// The state of the generated session secret has changed.
-    Passwords(Box<Passwords>),
+    /// The state of the generated session secret has changed. With `recalls`, the clients whose password changes must
+    /// reconnect to get the new one.
+    Passwords { passwords: Box<Passwords>, recalls: bool },
     /// The replica's log was truncated or replaced (TRUNC, SNAP), and the shard must use this tree. Clients are still
     /// connected only if the new tree equals the shard's old tree.
     Reset(Box<Past>),

@@ -363,7 +363,7 @@ impl Stage {
                     self.deeds.on_serving((member, actor.life), actor.client.applied);
                 }
             }
-            ToShard::Lease(_) | ToShard::MovePending(_) | ToShard::KeeperWrites(_) | ToShard::Passwords(_) => {}
+            ToShard::Lease(_) | ToShard::MovePending(_) | ToShard::KeeperWrites(_) | ToShard::Passwords { .. } => {}
             ToShard::Reset(past) => {
                 actor.client.reset(*past);
             }

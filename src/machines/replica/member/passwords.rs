@@ -1,5 +1,5 @@
 //! Puts a generated session secret in force once every member can use it, and suspends it while one cannot
-//! (`zab/sessions.md`, rules W1 to W7).
+//! (`zab/sessions.md`, rules W1 to W8).
 
 use bytes::Bytes;
 use ringkeeper_state::mail::ToShard;
@@ -98,6 +98,12 @@ impl SharedSecret {
 
     pub(crate) fn makes_clients_wait(&self, now: Instant) -> bool {
         now < self.clients_wait_until
+    }
+
+    /// Rule W8. Once a member runs Apache, a client that is made to reconnect could lose its session there.
+    fn expects_rollback(&self) -> bool {
+        matches!(self.obstacles.iter().map(|it| it.1).max(), Some(Stance::Migrating | Stance::Declining))
+            && mark("clients fetch Apache's passwords before a rollback")
     }
 
     fn own_stance(&self, secret: &Secret) -> Stance {
@@ -203,8 +209,10 @@ impl Member {
                 (true, false) => tracing::info!("the session secret is suspended: a member cannot use it"),
                 _ => {}
             }
+            let recalls = shared.secret.is_in_force() && !secret.is_in_force() && shared.expects_rollback();
             for shard in 0..cx.core.settings.shard_count {
-                cx.out.mail.push((ShardId(shard), ToShard::Passwords(Box::new(Passwords::of_member(&secret)))));
+                let passwords = Box::new(Passwords::of_member(&secret));
+                cx.out.mail.push((ShardId(shard), ToShard::Passwords { passwords, recalls }));
             }
             shared.secret = secret;
         }

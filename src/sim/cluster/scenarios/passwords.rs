@@ -3,6 +3,7 @@
 
 use super::script::CLIENT;
 use super::*;
+use crate::client::ClientState;
 use crate::protocol::password;
 
 fn plan() -> Plan {
@@ -53,6 +54,23 @@ fn a_member_returns_with_an_old_release() {
         visit_all(s)?;
         s.make_leader(old)?;
         visit_all(s)
+    });
+}
+
+/// The client is connected to a member that stays, and reconnects only if it has to.
+#[test]
+fn a_rollback_is_announced() {
+    scenario(&plan(), "clients fetch Apache's passwords before a rollback", Invariant(50), |s| {
+        let [leader, follower, old] = s.roles();
+        s.connect_to(follower)?;
+        assert!(!is_guessable(s));
+        s.members[old].epochs.is_migrating = true;
+        reinstall(s, old, false)?;
+        if s.clients[CLIENT].state != ClientState::Up {
+            s.connect_to(leader)?;
+        }
+        reinstall(s, old, true)?;
+        s.connect_to(old)
     });
 }
 
