@@ -126,3 +126,25 @@ def test_a_lost_write_is_found_among_many_newer_ones(job, tmp_path):
             client.create(f"/workers/second-{number}", flags=1)
         assert "RK7031" in job.save()
     assert [it.name for it in job.holders(b"ONLY-COPY")] == ["zk.snapshot.kept-1"]
+
+
+@pytest.mark.parametrize("other_writes", [0, 10], ids=["same_zxid", "later_zxid"])
+def test_a_new_sibling_does_not_hide_a_lost_znode(job, tmp_path, other_writes):
+    job = job()
+    job.write("/app", b"")
+    job.server.stop()
+    shutil.copytree(job.server.data, tmp_path / "copy")
+    job.server.restart()
+    job.write("/app/first", b"ONLY-COPY")
+    job.save()
+    job.start_on(tmp_path / "copy")
+    for _ in range(other_writes):
+        job.write("/other", b"")
+    job.write("/app/second", b"")
+    assert "RK7031" in job.save()
+    # A client's deletion beside a creation is no loss.
+    with job.server.connect() as client:
+        client.delete("/app/second")
+        client.create("/app/third")
+    assert "RK7031" not in job.save()
+    assert [it.name for it in job.holders(b"ONLY-COPY")] == ["zk.snapshot.kept-1"]

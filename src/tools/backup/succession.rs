@@ -3,6 +3,7 @@
 //! An ensemble identity alone cannot show that. Apache has none, a restore can change it, and an ensemble keeps it when
 //! it loses writes. So every znode is compared too. A sample would miss a lost write among the many that are newer.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, Seek};
@@ -12,9 +13,9 @@ use ringkeeper_convert::ConvertError;
 use ringkeeper_convert::backup::{Stamps, scan};
 use ringkeeper_history::undo::is_system;
 use ringkeeper_state::snapshot::Provenance;
-use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::base::{Zxid, path};
 
-/// Bounds the memory to about 64 MB. Larger backups are read several times, each time for a part of the paths.
+/// Bounds the memory to about 64 MB, apart from the parents with new children. Larger backups are read several times, each time for a part of the paths.
 const ZNODES_PER_PASS: u64 = 1_000_000;
 /// `recover` and a restore into a new ensemble skip at least this many epochs. An election skips none.
 const SKIPPED_EPOCHS_MIN: i64 = 2048;
@@ -58,16 +59,21 @@ impl Succession {
         let (mut shares_znode, mut lacks_write, mut reuses_zxid) = (false, false, false);
         let (passes, mut head) = (count.div_ceil(ZNODES_PER_PASS).max(1), None);
         for pass in 0..passes {
-            let mut znodes = Vec::new();
+            let (mut znodes, mut parents) = (Vec::new(), BTreeMap::<u64, Creations>::new());
             let key = |path: &str| {
                 Some(BuildHasherDefault::<DefaultHasher>::default().hash_one(path)).filter(|it| it % passes == pass)
             };
             scan_from_start(&file, earlier, &mut |path, stamps| znodes.extend(key(path).map(|key| (key, stamps))))?;
             znodes.sort_unstable_by_key(|it| it.0);
             head = Some(scan_from_start(new, Path::new("the new backup"), &mut |path, now| {
+                // A snapshot has each parent before its children.
+                if let Some(creations) = path::parent(path).and_then(key).and_then(|key| parents.get_mut(&key)) {
+                    lacks_write |= !creations.account_for(now.czxid);
+                }
                 let Some(key) = key(path) else { return };
                 let then = znodes.binary_search_by_key(&key, |it| it.0).ok().map(|at| &znodes[at].1);
                 lacks_write |= then.is_some_and(|then| !continues(then, &now));
+                parents.extend(then.and_then(|then| Creations::between(then, earlier_zxid, &now)).map(|it| (key, it)));
                 if path != "/" {
                     let is_shared = then.is_some_and(|then| now.is_same_znode(then));
                     shares_znode |= is_shared;
@@ -79,6 +85,8 @@ impl Succession {
         let is_other = earlier_ensemble.differs_from(&ensemble);
         let is_same = ensemble.identity.is_some() && ensemble.identity == earlier_ensemble.identity;
         let is_related = is_same || shares_znode;
+        // Only ringkeeper records an identity. Its snapshots are not fuzzy, so they have every znode up to their zxid.
+        lacks_write |= is_same && reuses_zxid;
         Ok(if !has_data && !is_same && !is_other {
             Succession::Continues
         } else if !is_related && (is_other || lacks_write || reuses_zxid) || is_other && zxid < earlier_zxid {
@@ -91,6 +99,31 @@ impl Succession {
         } else {
             Succession::Continues
         })
+    }
+}
+
+/// The children that a parent has got between the two backups. If it has more new children than its counter has grown
+/// by, then the counter has gone back, and earlier children were lost and not deleted.
+struct Creations {
+    after: Zxid,
+    through: Zxid,
+    /// The counter's growth, less the new children that were seen.
+    unseen: i32,
+}
+
+impl Creations {
+    /// `None` if the children are unchanged, or the counter has reached its end and proves nothing.
+    fn between(then: &Stamps, earlier_zxid: Zxid, now: &Stamps) -> Option<Creations> {
+        let after = earlier_zxid.max(then.pzxid);
+        let is_counting = [then, now].iter().all(|it| (0..i32::MAX).contains(&it.cversion));
+        let is_comparable = now.is_same_znode(then) && now.pzxid > after && is_counting;
+        is_comparable.then(|| Creations { after, through: now.pzxid, unseen: now.cversion - then.cversion })
+    }
+
+    /// Whether the counter explains this child too. A fuzzy snapshot can have children that are newer than their parent.
+    fn account_for(&mut self, czxid: Zxid) -> bool {
+        self.unseen = self.unseen.saturating_sub(i32::from(self.after < czxid && czxid <= self.through));
+        self.unseen >= 0
     }
 }
 
