@@ -83,3 +83,17 @@ def test_an_older_backup_is_not_used_and_a_foreign_one_is_refused(lost, ensemble
     # The nightly job goes on, and the only copy of /paid stays.
     assert "RK7031" in desk.run("backup", "save", tmp_path / "file", env=SUPER)
     assert b"/paid" in (tmp_path / "file.kept-1").read_bytes()
+
+
+def test_a_snapshot_that_records_no_zxid_is_judged_by_its_znodes(lost, tmp_path):
+    desk, survivor, last = lost
+    desk.run("export", "--data-dir", survivor.data, tmp_path / "own")
+    assert "is not used" in recover(desk, survivor, "--backup", *tmp_path.glob("own/version-2/snapshot.*"))
+    desk.run("export", "--data-dir", desk.ensemble[2].data, tmp_path / "newer")
+    given = ["--backup", *tmp_path.glob("newer/version-2/snapshot.*")]
+    plan = recover(desk, survivor, *given)
+    assert f"The backup is newer: it ends at zxid {last:#x}" in plan
+    recover(desk, survivor, *given, "--confirm", plan.split()[-1])
+    start_alone(survivor)
+    with survivor.connect() as client:
+        assert client.exists("/paid")

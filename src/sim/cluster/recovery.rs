@@ -63,8 +63,11 @@ impl<M: Machine> Cluster<M> {
         backup: Option<State>,
         rng: &mut Rng,
     ) -> Result<(), Failure> {
-        let backup_facts =
-            backup.as_ref().map(|it| BackupFacts { zxid: it.zxid, digest: it.tree.digest(), view: logged_view(it) });
+        let backup_facts = backup.as_ref().map(|it| BackupFacts {
+            zxid: it.zxid,
+            digest: Some(it.tree.digest()),
+            view: logged_view(it),
+        });
         // Drop survivors until they have no quorum, because `recover` refuses to run otherwise.
         let plan = loop {
             match decide(&survivor_disks, backup_facts.as_ref())? {

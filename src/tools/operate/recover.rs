@@ -153,7 +153,7 @@ fn facts(survivor: &Survivor) -> String {
 
 /// The plan's name for `--confirm`. It is a hash of the inputs, so it is the same on every machine.
 fn plan_name(survivors: &[Survivor], lost: &BTreeSet<ServerId>, used: Option<&Backup>) -> String {
-    let backup = used.map(|it| format!(" {} {}", it.facts.zxid, it.facts.digest)).unwrap_or_default();
+    let backup = used.map(|it| format!(" {} {}", it.facts.zxid, it.state.tree.digest())).unwrap_or_default();
     let hash =
         Sha256::digest(format!("{} {}{backup}", comma_separated(survivors.iter().map(facts)), comma_separated(lost)));
     hash[..5].iter().map(|byte| format!("{byte:02x}")).collect()

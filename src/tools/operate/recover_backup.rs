@@ -6,7 +6,7 @@ use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::is_system;
 use ringkeeper_machines::replica::{BackupFacts, State};
 use ringkeeper_state::tree::Tree;
-use ringkeeper_wire::base::path;
+use ringkeeper_wire::base::{Zxid, path};
 use ringkeeper_zab::View;
 
 use crate::backup::{Contents, load_state};
@@ -40,12 +40,27 @@ impl Backup {
             };
             return Err(CommandError::new("RK6070", why).about(place.display()).hint("nothing was changed"));
         }
-        let end = contents.zxid_and_time();
-        let Contents { tree, zxid, highest_ids, .. } = contents;
+        let (zxid, digest, end) = match newest_change(&contents.tree).filter(|_| contents.zxid == Zxid::ZERO) {
+            // The snapshots of `export`, and some of Apache's, record no zxid.
+            Some(zxid) => (zxid, None, format!("zxid {zxid} (the newest in its znodes)")),
+            None => (contents.zxid, Some(contents.tree.digest()), contents.zxid_and_time()),
+        };
+        let Contents { tree, highest_ids, .. } = contents;
         let view = tree.get(path::CONFIG).and_then(|node| View::parse(str::from_utf8(node.data()?).ok()?).ok());
-        let facts = BackupFacts { zxid, digest: tree.digest(), view };
+        let facts = BackupFacts { zxid, digest, view };
         Ok(Backup { facts, end, state: State { highest_ids, ..State::of_backup(tree, zxid)? } })
     }
+}
+
+/// The highest zxid in the stats. `/zookeeper/config` does not count, because it can be newer than the data.
+fn newest_change(tree: &Tree) -> Option<Zxid> {
+    let (mut znodes, mut newest) = (tree.image(), Zxid::ZERO);
+    while let Some(node) = znodes.next_znode() {
+        if node.znode.path() != path::CONFIG {
+            newest = newest.max(node.znode.meta().mzxid).max(node.pzxid);
+        }
+    }
+    (newest > Zxid::ZERO).then_some(newest)
 }
 
 /// Apache's data has no ensemble identity. Two trees are then from one ensemble if one creation has put a znode into

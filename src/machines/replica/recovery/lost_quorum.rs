@@ -76,7 +76,8 @@ impl Survivor {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BackupFacts {
     pub zxid: Zxid,
-    pub digest: i64,
+    /// The digest at `zxid`. `None` if the backup may also have later changes.
+    pub digest: Option<i64>,
     /// The members in its `/zookeeper/config`.
     pub view: Option<View>,
 }
@@ -135,7 +136,7 @@ pub fn plan_recovery(
     let with_data = || survivors.iter().filter(|it| it.has_data());
     let newest_survivor = with_data().max_by_key(|it| it.rank()).ok_or(NoRecovery::NoData)?;
     let contradicts = |it: &&Survivor| {
-        backup.is_some_and(|backup| it.digests.get(&backup.zxid).is_some_and(|own| *own != backup.digest))
+        backup.and_then(|backup| backup.digest.zip(it.digests.get(&backup.zxid))).is_some_and(|(its, own)| its != *own)
     };
     if let Some(id) = with_data().filter(contradicts).map(|it| it.id).min() {
         return Err(NoRecovery::OtherBackup(id));
@@ -285,7 +286,7 @@ mod tests {
     #[test]
     fn a_backup_is_used_only_if_it_is_newer_and_then_sets_the_epoch_and_the_voters() {
         let with = |survivor: Survivor, zxid: i64, view: Option<View>| {
-            let backup = BackupFacts { zxid: Zxid(zxid), digest: zxid, view };
+            let backup = BackupFacts { zxid: Zxid(zxid), digest: Some(zxid), view };
             plan_recovery(&[survivor], &[2, 3, 4, 5].map(ServerId).into(), Some(&backup))
         };
         let one = || survivor(1, 4, 0x4_0000_0009);
