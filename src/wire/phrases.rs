@@ -10,11 +10,14 @@ pub const SWITCHED_OFF: &str = "switched off";
 pub const NOT_RESTORED: &str = "Nothing was changed";
 /// Begins with [`NOT_RESTORED`].
 pub const NOT_RESTORED_WITHOUT_LEADER: &str = "Nothing was changed: this server has stopped leading";
-/// These two begin with [`NOT_RESTORED`] too. They end a restore that has been waiting for sessions to expire.
+/// These three begin with [`NOT_RESTORED`] too. They end a restore that has been waiting for sessions to expire.
 pub const NOT_RESTORED_WHILE_EVICTING: &str = "Nothing was changed, except that sessions with ephemeral znodes may have \
                                                expired: this server has stopped leading. Repeat the restore";
 pub const NOT_RESTORED_WITH_HOLDERS: &str = "Nothing was changed, except that sessions with ephemeral znodes may have \
                                              expired: not all of them have expired in time. Repeat the restore";
+pub const NOT_RESTORED_WITHOUT_CALLER: &str = "Nothing was changed, except that sessions with ephemeral znodes may have \
+                                               expired: the caller has closed its side of the connection. Repeat the \
+                                               restore, and keep the connection open";
 
 // Written by the client library, whose public `Error` and `Stream` types give a cause only as a string.
 pub const ACCESS_DENIED: &str = "access denied";

@@ -5,6 +5,7 @@ The times that are asserted are lower bounds, which a busy machine cannot break.
 
 import contextlib
 import json
+import socket
 import threading
 import time
 import urllib.error
@@ -169,6 +170,20 @@ def test_an_interrupted_restore_changes_nothing(size: int, tmp_path: Path) -> No
             assert client.exists("/later")
         # The cancelled attempt does not count for the rate limit.
         desk.run("backup", "restore", tmp_path / "backup", "--yes")
+
+
+def test_a_caller_that_closes_its_side_learns_why_the_restore_is_cancelled(tmp_path: Path) -> None:
+    with running(1) as (cluster, desk):
+        desk.run("backup", "save", tmp_path / "backup")
+        body, (host, port) = (tmp_path / "backup").read_bytes(), cluster[1].admin.split(":")
+        head = f"POST /commands/restore HTTP/1.1\r\nHost: {host}\r\nAuthorization: digest super:secret\r\n"
+        head += f"Content-Length: {len(body)}\r\n\r\n"
+        holder = Holder(cluster[1], LONG_MS).client
+        with socket.create_connection((host, int(port)), timeout=60) as link:
+            link.sendall(head.encode() + body)
+            link.shutdown(socket.SHUT_WR)
+            assert b"keep the connection open" in link.makefile("rb").read()
+        holder.close()
 
 
 def test_the_holders_member_is_paused() -> None:

@@ -6,7 +6,7 @@ use ringkeeper_state::tree::{Tree, looks_like_ttl};
 use ringkeeper_wire::base::{Epoch, Now, SessionId, WallMs, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_wire::phrases::NOT_RESTORED;
+use ringkeeper_wire::phrases::NOT_RESTORED_WITHOUT_CALLER;
 
 use super::core::{EndAt, RecoveryPoints, Restore};
 use super::restored_epoch::EPOCH_MAX;
@@ -171,7 +171,7 @@ impl Replica {
     pub fn cancel_restore(&mut self) {
         if matches!(self.core.restore, Restore::Evicting(..)) {
             tracing::info!("the restore is cancelled, because its caller has disconnected");
-            self.core.end_restore(Err(NOT_RESTORED));
+            self.core.end_restore(Err(NOT_RESTORED_WITHOUT_CALLER));
         }
     }
 
