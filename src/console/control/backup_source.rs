@@ -2,6 +2,7 @@
 //! member to use. `POST /backup/room` frees disk space before a restore.
 
 use axum::Json;
+use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::request::Parts;
 use ringkeeper_machines::replica::EndAt;
@@ -60,11 +61,12 @@ pub(super) struct Room {
 
 pub(super) async fn free_disk_space(
     State(control): State<Control>,
-    Query(needed): Query<Room>,
+    needed: Result<Query<Room>, QueryRejection>,
     request: Parts,
 ) -> Result<Json<Value>, CodedFailure> {
     commands::reject_cross_site(&request)?;
     control.require_operator(&request, ALL_ACTIONS, Recording::On).await?;
+    let Query(needed) = needed.map_err(|why| Failure::new(why.status(), why.body_text()))?;
     if !control.config.http.restore_enabled {
         return Err(backup::disabled_error("admin.restore.enabled"));
     }

@@ -27,6 +27,8 @@ use super::access::{ALL_ACTIONS, Recording};
 use super::visibility::prefix;
 use super::{CodedFailure, Control, Failure, backup, jackson};
 
+type PathFilter<'a> = dyn Fn(&str) -> bool + 'a;
+
 /// One AdminServer command, served at `/commands/NAME` by default.
 pub struct Command {
     /// The primary name, which appears in responses, followed by the aliases.
@@ -44,7 +46,7 @@ enum Handler {
     /// Like `Show`, for an answer that grows with the number of clients.
     List(SurveyKind, fn(&Report) -> Value),
     /// Like `List`, for an answer with paths. The function leaves out those that its second argument refuses.
-    Paths(SurveyKind, fn(&Report, &dyn Fn(&str) -> bool) -> Value),
+    Paths(SurveyKind, fn(&Report, &PathFilter<'_>) -> Value),
     InitialConfiguration,
     LastSnapshot,
     Restore,
