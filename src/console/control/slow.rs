@@ -32,6 +32,7 @@ pub(super) async fn list(State(control): State<Control>, request: Parts) -> Resu
     if control.unrestricted_access(&request).is_some() {
         return Ok(Json(requests));
     }
+    control.identify(&request)?;
     let Ok(access) = control.require_data_access(&request).await else {
         return Ok(Json(requests.into_iter().map(|it| SlowRequest { path: None, ..it }).collect()));
     };
