@@ -161,6 +161,23 @@ def test_a_member_whose_epoch_is_above_an_apache_leaders_keeps_the_writes(ensemb
     assert (names(three[1]), on_disk(desk, old)) == ({"newer"}, LOST)
 
 
+def test_later_writes_do_not_hide_the_loss(ensemble):
+    """In the leader's snapshot, the lost znodes look as if they had been deleted like their siblings."""
+    desk = Desk(three := ensemble(3, start=False, settings="forceSnapshotSync=true\n"))
+    lose_writes(three, set())
+    with three[2].connect() as client:
+        for _ in range(3 * len(LOST)):
+            client.create("/app/sibling")
+            client.delete("/app/sibling")
+    stop(three[2], three[3])
+    start(three, three[2], three[3])
+    must_report(three[1].launch())
+    assert on_disk(desk, three[1].data) == LOST
+    desk.run("rejoin", 1, env=SUPER)
+    three.wait_serving()
+    assert (names(three[1]), on_disk(desk, *three[1].data.glob("ringkeeper/replaced.*"))) == (set(), LOST)
+
+
 def test_a_detached_member_no_longer_stays_out(ensemble):
     desk = Desk(three := ensemble(3, start=False))
     lose_writes(three, {"newer"})

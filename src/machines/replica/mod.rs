@@ -45,10 +45,10 @@ pub use member::Stance;
 use member::{Member, Turn};
 pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
-    BackupFacts, BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, JournalProgress, NewEnsemble,
-    NoMedia, NoRecovery, REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect, StretchNews,
-    StretchOrder, Survivor, check_epochs, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs,
-    verify_journal,
+    BackupFacts, BootError, BootMedia, CheckedEpochs, EpochEnds, EpochError, Epochs, Inventory, JournalProgress,
+    NewEnsemble, NoMedia, NoRecovery, REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect,
+    StretchNews, StretchOrder, Survivor, check_epochs, check_old_purge, plan_recovery, rebuild, reload, tree_rules,
+    verify_epochs, verify_journal,
 };
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::metrics::Metrics;
@@ -273,7 +273,15 @@ impl Replica {
         };
         let (accepted, current) = member.data.epochs.on_disk()?;
         let (committed, missing_after) = member.ensemble.commits.to_record();
-        Some(JournalProgress { accepted: accepted.0, current: current.0, committed, missing_after, ..progress })
+        let epoch_ends = member.ensemble.commits.epoch_ends;
+        Some(JournalProgress {
+            accepted: accepted.0,
+            current: current.0,
+            committed,
+            missing_after,
+            epoch_ends,
+            ..progress
+        })
     }
 
     /// The committed writes for which this member refuses its leader.

@@ -1,15 +1,17 @@
 //! Maintains the progress file `has-journal` in each data directory. It records the last zxid, the epochs and
 //! the current segment, so that a restart can detect lost data (`replica/recovery/proof.rs`). Its second line
-//! has a member's last commit, and whether its ensemble lacks any commits (`replica/recovery/commits.rs`).
+//! has a member's last commit, and whether its ensemble lacks any commits (`replica/recovery/commits.rs`). Its third line
+//! has the eight entries of [`EpochEnds`].
 //!
 //! ```text
 //!   reached=0000000300000007 accepted=00000003 current=00000003 crc=5f0c11aa
 //!   committed=0000000300000006 missing=ffffffffffffffff crc=0e41b7c2
+//!   ends=0000000000000000-00000000,...,0000000200000041-00000003 crc=77d1c0de
 //!   /var/lib/zookeeper/log/ringkeeper/journal.0000000000000002
 //! ```
 //!
 //! The path comes last, because ringkeeper 0.1 reads only the file name at the end. That release writes only the path.
-//! Releases up to 0.7.0 do not write the second line, and skip it when they read.
+//! Releases up to 0.7.0 do not write the second and the third line, and skip them when they read.
 //!
 //! While a server runs, the file keeps its length and fits into one disk sector. So it is overwritten in place.
 //!
@@ -27,7 +29,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use ringkeeper_machines::replica::{JournalProgress, RewindOrder, Rewound};
+use ringkeeper_machines::replica::{EpochEnds, JournalProgress, RewindOrder, Rewound};
 use ringkeeper_state::journal::{PROGRESS_FILE, SegmentId};
 use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::is_same_directory;
@@ -121,7 +123,8 @@ impl ProgressFile {
             return Ok(());
         }
         let segment = std::path::absolute(dirs.segment_path(progress.segment))?;
-        let bytes = [lines(progress).as_bytes(), segment.as_os_str().as_bytes(), b"\n"].concat();
+        let text = lines(progress) + &ends_line(&progress.epoch_ends);
+        let bytes = [text.as_bytes(), segment.as_os_str().as_bytes(), b"\n"].concat();
         if let Some(file) = &self.open {
             return file.write_all_at(&bytes, 0);
         }
@@ -135,11 +138,19 @@ impl ProgressFile {
     }
 }
 
-/// Everything before the path.
+/// The first two lines.
 fn lines(progress: &JournalProgress) -> String {
     let [committed, missing] = [progress.committed, progress.missing_after].map(|zxid| zxid.unwrap_or(Zxid::NONE).0);
     let fields = format!("committed={committed:016x} missing={missing:016x}");
-    format!("{}\n{fields} crc={:08x}\n", first_line(progress), crc32c::crc32c(fields.as_bytes()))
+    format!("{}\n{}", first_line(progress), with_checksum(&fields))
+}
+
+fn with_checksum(fields: &str) -> String {
+    format!("{fields} crc={:08x}\n", crc32c::crc32c(fields.as_bytes()))
+}
+
+fn ends_line(ends: &EpochEnds) -> String {
+    with_checksum(&format!("ends={ends}"))
 }
 
 fn first_line(JournalProgress { segment, through, accepted, current, .. }: &JournalProgress) -> String {
@@ -164,7 +175,11 @@ fn parse(text: &str) -> Option<JournalProgress> {
     }
     let [committed, missing_after] = numbers(rest)?.map(zxid);
     let progress = JournalProgress { committed, missing_after, ..progress };
-    text.starts_with(&lines(&progress)).then_some(progress)
+    // A damaged list of ends costs only that list.
+    let rest = text.strip_prefix(&lines(&progress))?;
+    let ends = rest.strip_prefix("ends=").and_then(|it| EpochEnds::parse(it.split_once(' ')?.0));
+    let epoch_ends = ends.filter(|it| rest.starts_with(&ends_line(it))).unwrap_or_default();
+    Some(JournalProgress { epoch_ends, ..progress })
 }
 
 /// The values of the first `N` fields.
@@ -374,6 +389,16 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn the_ends_of_the_epochs_are_read_unless_they_are_damaged() {
+        let epoch_ends = EpochEnds::parse(&["100000007-2"; 8].join(",")).unwrap();
+        let progress = JournalProgress { segment: SegmentId(2), epoch_ends, ..Default::default() };
+        let text = lines(&progress) + &ends_line(&epoch_ends) + "/log/journal.0000000000000002\n";
+        assert_eq!(parse(&text), Some(progress));
+        let without_ends = JournalProgress { epoch_ends: EpochEnds::default(), ..progress };
+        assert_eq!(parse(&text.replacen("07-", "06-", 1)), Some(without_ends));
     }
 
     #[test]

@@ -13,11 +13,15 @@ use super::Member;
 use super::events::Context;
 use super::handlers::FollowHandler;
 use super::role::{Role, RoleExit};
+use crate::replica::EpochEnds;
 use crate::replica::core::Core;
 use crate::replica::recovery::CommitsOnDisk;
 
 pub(super) const WRITES_MISSING: &str =
     "the server has acknowledged writes that the ensemble lacks, and stays out of it";
+
+/// Begins the line of NEWLEADER's text that has the [`EpochEnds`]. To Apache it is a comment.
+const EPOCH_ENDS: &str = "#epoch-ends=";
 
 /// The pause before a member asks a leader again that may only be slow to apply its commits.
 const LAGGING_LEADER_PAUSE_MS: u64 = 1_000;
@@ -31,6 +35,10 @@ pub(crate) struct KnownCommits {
     standing: Standing,
     /// Since when the leaders have had an earlier epoch than `through`.
     old_epoch_since: Option<Instant>,
+    /// Only of epochs that a quorum has begun, so no later leader can add to them.
+    pub(crate) epoch_ends: EpochEnds,
+    /// What the last NEWLEADER has said. It counts from UPTODATE on.
+    leaders_epoch_ends: EpochEnds,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +61,9 @@ enum Standing {
 }
 
 impl KnownCommits {
-    pub(crate) fn at_start(CommitsOnDisk { recorded, proven, missing_after }: CommitsOnDisk) -> KnownCommits {
+    pub(crate) fn at_start(
+        CommitsOnDisk { recorded, proven, missing_after, epoch_ends }: CommitsOnDisk,
+    ) -> KnownCommits {
         let through = recorded.map_or(proven, |recorded| recorded.max(proven));
         let missing = missing_after.filter(|after| *after < through && mark("a member stays out after a restart"));
         let standing = missing.map_or(Standing::Agreed, |after| {
@@ -61,7 +71,14 @@ impl KnownCommits {
             log_missing(missing);
             Standing::StaysOut(missing)
         });
-        KnownCommits { through, is_tracked: recorded.is_some(), standing, old_epoch_since: None }
+        KnownCommits {
+            through,
+            is_tracked: recorded.is_some(),
+            standing,
+            old_epoch_since: None,
+            epoch_ends,
+            leaders_epoch_ends: EpochEnds::default(),
+        }
     }
 
     /// The values of `committed` and `missing_after` for the progress files.
@@ -96,8 +113,22 @@ impl KnownCommits {
         if self.is_tracked { self.through.min(core.zxids.proposed) } else { core.zxids.proposed }
     }
 
-    pub(crate) fn on_epoch_begun(&mut self) {
+    pub(crate) fn on_epoch_begun(&mut self, epoch: Epoch, is_leader: bool, core: &Core) {
         (self.standing, self.old_epoch_since) = (Standing::Agreed, None);
+        let leaders = std::mem::take(&mut self.leaders_epoch_ends);
+        self.epoch_ends = if is_leader { self.ends_before(epoch, core) } else { leaders };
+    }
+
+    /// The ends as the leader of `epoch` knows them.
+    fn ends_before(&self, epoch: Epoch, core: &Core) -> EpochEnds {
+        // `proposed` may already be the start of this epoch.
+        let proposed = Some(core.zxids.proposed).filter(|it| *it != epoch.begin()).unwrap_or_default();
+        self.epoch_ends.with(proposed.max(core.storage.journal.last_appended()), epoch)
+    }
+
+    /// A line for NEWLEADER's text. `led_epoch` is `None` on an observer master.
+    pub(crate) fn epoch_ends_line(&self, led_epoch: Option<Epoch>, core: &Core) -> String {
+        format!("\n{EPOCH_ENDS}{}\n", led_epoch.map_or(self.epoch_ends, |epoch| self.ends_before(epoch, core)))
     }
 
     /// The state in memory is now a leader's snapshot, or is again the state on the disk.
@@ -110,7 +141,8 @@ impl KnownCommits {
     /// The state in memory has replaced the data on the disk.
     pub(crate) fn on_replacement_durable(&mut self) {
         if let Standing::Released { has_snapshot: true, .. } = self.standing {
-            *self = KnownCommits::at_start(CommitsOnDisk::default());
+            let leaders_epoch_ends = self.leaders_epoch_ends;
+            *self = KnownCommits { leaders_epoch_ends, ..KnownCommits::at_start(CommitsOnDisk::default()) };
         }
     }
 }
@@ -261,6 +293,24 @@ impl FollowHandler<'_> {
             return Err(self.refuse_leader(Zxid(differing.start().0 - 1).max(Zxid::ZERO), cx));
         }
         Ok(true)
+    }
+
+    /// Checks the text of NEWLEADER, before a snapshot is written. Later writes can hide a loss from
+    /// [`Self::check_snapshot`], but not from this check. Apache and 0.7 send no ends.
+    pub(super) fn check_epoch_ends(&mut self, text: &str, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        let commits = &mut self.ensemble.commits;
+        let ends = text.lines().find_map(|line| EpochEnds::parse(line.strip_prefix(EPOCH_ENDS)?));
+        commits.leaders_epoch_ends = ends.unwrap_or_default();
+        match commits.leaders_epoch_ends.skip(commits.through) {
+            Some(after)
+                if commits.is_tracked
+                    && !commits.is_released()
+                    && mark("a member refuses a leader that has skipped its commits") =>
+            {
+                Err(self.refuse_leader(after, cx))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The leader lacks the commits after `after`.

@@ -6,7 +6,7 @@ use ringkeeper_state::journal::JournalPosition;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::marks::mark;
 
-use super::{BootMedia, Inventory, JournalProgress};
+use super::{BootMedia, EpochEnds, Inventory, JournalProgress};
 
 /// What a member's disk says about commits. Every zxid is at most the last on the disk.
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,6 +17,7 @@ pub(crate) struct CommitsOnDisk {
     pub proven: Zxid,
     /// As [`JournalProgress::missing_after`].
     pub missing_after: Option<Zxid>,
+    pub epoch_ends: EpochEnds,
 }
 
 impl CommitsOnDisk {
@@ -43,6 +44,7 @@ impl CommitsOnDisk {
             recorded: recorded.or_else(|| media.commit_in_history(position.journal)).map(|zxid| zxid.min(last)),
             proven: proven.unwrap_or(Zxid::ZERO),
             missing_after: current().find_map(|progress| progress.missing_after),
+            epoch_ends: current().next().map(|progress| progress.epoch_ends).unwrap_or_default(),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! This module only reads, at startup or beside a running server, and keeps no state.
 
 mod commits;
+mod epoch_ends;
 mod epochs;
 mod lost_quorum;
 mod media;
@@ -14,6 +15,7 @@ mod rebuild;
 mod stretch;
 
 pub(super) use commits::CommitsOnDisk;
+pub use epoch_ends::EpochEnds;
 pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR, check_epochs};
 pub use lost_quorum::{BackupFacts, NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};

@@ -7,7 +7,7 @@ use ringkeeper_state::journal::{Damage, JournalPosition, PROGRESS_FILE, SegmentI
 use ringkeeper_wire::base::{Epoch, Zxid, limits};
 
 use super::epochs::{file_name, is_epoch};
-use super::{BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, REPAIR, check_epochs};
+use super::{BootError, BootMedia, CheckedEpochs, EpochEnds, EpochError, Epochs, Inventory, REPAIR, check_epochs};
 use crate::replica::EpochFile;
 
 /// A lower bound of the data and the epochs that a server has had on its disk.
@@ -25,6 +25,7 @@ pub struct JournalProgress {
     pub committed: Option<Zxid>,
     /// Set while a member stays out of its ensemble, because the ensemble lacks its commits after this zxid.
     pub missing_after: Option<Zxid>,
+    pub epoch_ends: EpochEnds,
 }
 
 impl JournalProgress {

@@ -1,7 +1,7 @@
 //! Sends a joining learner the data that it lacks, and then subscribes it to new transactions (the *live stream*).
 //! `learner_sync.rs` chooses between DIFF, TRUNC and SNAP.
 
-use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, LinkId, ServerId, Zxid};
 
 use super::learner_sync::send_snapshot;
 use crate::replica::StretchNews;
@@ -75,15 +75,16 @@ impl SyncHandler<'_> {
         let request = if self.master.learners().has_notice() { ASKS_FOR_NOTICES } else { "" };
         match &mut self.master {
             Master::Leader(leader) => {
-                // NEWLEADER carries the list of servers and the membership key.
-                let config = credentials.list_with_key(views.newest()) + request;
+                // NEWLEADER carries the list of servers, the membership key and the ends of the epochs.
+                let ends = self.ensemble.commits.epoch_ends_line(Some(Epoch(leader.epoch())), cx.core);
+                let config = credentials.list_with_key(views.newest()) + &ends + request;
                 cx.steps.leader(|out| leader.follow(link, through, through, &config, out));
             }
             Master::OfObservers(master) => {
                 // An observer master passes on only what is committed.
                 let is_committed = views.newest().version <= through.0;
-                let config =
-                    credentials.list_with_key(if is_committed { views.newest() } else { &views.active }) + request;
+                let list = credentials.list_with_key(if is_committed { views.newest() } else { &views.active });
+                let config = list + &self.ensemble.commits.epoch_ends_line(None, cx.core) + request;
                 cx.steps.master(|out| master.follow(link, through, &config, out));
             }
         }

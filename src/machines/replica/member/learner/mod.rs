@@ -146,7 +146,7 @@ impl Member {
                 &mut self.diagnostics,
                 cx,
             )?,
-            LearnerEffect::Settle { config } => self.on_new_leader(&config, cx),
+            LearnerEffect::Settle { config } => self.on_new_leader(&config, cx)?,
             LearnerEffect::Adopt { epoch } => handler.adopt_epoch(Epoch(epoch), &mut self.data.epochs, cx),
             LearnerEffect::Live { epoch } => {
                 handler.on_up_to_date(Epoch(epoch), cx);
@@ -199,11 +199,14 @@ impl Member {
         Ok(())
     }
 
-    fn on_new_leader(&mut self, config: &[u8], cx: &mut Context<'_>) {
+    fn on_new_leader(&mut self, config: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        let text = String::from_utf8_lossy(config);
         if let Some(mut handler) = self.follow_handler() {
+            handler.check_epoch_ends(&text, cx)?;
             handler.on_new_leader(config, cx);
         }
-        self.greet_with_secret(&String::from_utf8_lossy(config), cx);
+        self.greet_with_secret(&text, cx);
+        Ok(())
     }
 
     /// After UPTODATE, starts to serve clients and observers, and resumes the waiting clients.
