@@ -92,12 +92,14 @@ def busy(pair):
 
 
 def test_a_lone_server_answers_as_apache():
-    with Server(SUPER + NO_RATE_LIMIT + APACHES_RULE, "apache39") as theirs, Server(SUPER + NO_RATE_LIMIT + APACHES_RULE) as ours, busy((theirs, ours)) as clients:
+    with Server(SUPER + NO_RATE_LIMIT, "apache39") as theirs, Server(SUPER + NO_RATE_LIMIT) as ours, busy((theirs, ours)) as clients:
         pair = theirs, ours
         count = compare(pair, clients, listed(theirs) + ALIASES + ODD)
         assert re.sub(b".*shed_connections.*\n<br/>\n", b"", ours.ask("/commands/").body) == theirs.ask("/commands/").body
         for command in "ruok", "hash", "voting_view", "observers", "watches":
             assert len({re.sub(rb"\d+", b"0", server.command(command).body) for server in pair}) == 1, f"the layout of {command}"
+    with Server(SUPER + NO_RATE_LIMIT, "apache39") as theirs, Server(SUPER + NO_RATE_LIMIT + APACHES_RULE) as ours, busy((theirs, ours)) as clients:
+        pair = theirs, ours
         for client in clients:
             client.set_acls("/", [make_digest_acl("boss", "word", all=True), make_digest_acl("clerk", "word", read=True, admin=True),
                                   make_acl("ip", "10.0.0.1", all=True)])

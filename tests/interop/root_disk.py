@@ -164,7 +164,7 @@ def rooted_members(site, voters=3, settings="", **realm_options):
     for member in made.members:
         member.make_root(site)
         member.install(site)
-    run("ringkeeper", "profile", "set", "own", "--server", made.hosts, "--admin", ",".join(f"{it.host}:8080" for it in made.members),
+    run("ringkeeper", "profile", "set", "own", "--server", made.hosts, "--admin", ",".join(f"http://{it.host}:8080" for it in made.members),
         "--user", "super", "--password-file", site.folder / "super.password")
     del os.environ["RINGKEEPER_SERVER"]
     os.environ["RINGKEEPER_PROFILE"] = "own"

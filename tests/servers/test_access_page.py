@@ -19,7 +19,7 @@ for n in 1 2 3; do
     echo $n > $HOSTS/zk$n/data/myid
     ssh zk$n systemctl start ringkeeper
 done
-ringkeeper profile set prod --server zk1:2181,zk2:2181,zk3:2181 --admin zk1:8080,zk2:8080,zk3:8080 \\
+ringkeeper profile set prod --server zk1:2181,zk2:2181,zk3:2181 --admin http://zk1:8080,http://zk2:8080,http://zk3:8080 \\
     --user super --password-file super.password
 export RINGKEEPER_PROFILE=prod
 ringkeeper status --wait 60

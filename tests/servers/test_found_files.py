@@ -33,6 +33,11 @@ class Disk:
 
     def reboot(self):
         subprocess.run(["umount", self.path], check=True)
+        # A mount namespace that another test has just made may still hold the old mount. With the same image, `mount` would reuse its
+        # loop device, and with it the file system that is shut down.
+        copy = self.image.with_suffix(".rebooted")
+        subprocess.run(["cp", "--sparse=always", self.image, copy], check=True)
+        self.image = copy
         assert self.mount()
 
 
