@@ -6,7 +6,7 @@
 //! ```text
 //!   reached=0000000300000007 accepted=00000003 current=00000003 crc=5f0c11aa
 //!   committed=0000000300000006 missing=ffffffffffffffff crc=0e41b7c2
-//!   ends=0000000000000000-00000000,...,0000000200000041-00000003 crc=77d1c0de
+//!   ends=0000000000000000-00000000-0000,...,0000000200000041-00000003-9c2e crc=77d1c0de
 //!   /var/lib/zookeeper/log/ringkeeper/journal.0000000000000002
 //! ```
 //!
@@ -393,7 +393,7 @@ mod tests {
 
     #[test]
     fn the_ends_of_the_epochs_are_read_unless_they_are_damaged() {
-        let epoch_ends = EpochEnds::parse(&["100000007-2"; 8].join(",")).unwrap();
+        let epoch_ends = EpochEnds::parse(&["100000007-2-9"; 8].join(",")).unwrap();
         let progress = JournalProgress { segment: SegmentId(2), epoch_ends, ..Default::default() };
         let text = lines(&progress) + &ends_line(&epoch_ends) + "/log/journal.0000000000000002\n";
         assert_eq!(parse(&text), Some(progress));

@@ -6,7 +6,7 @@
 
 use ringkeeper_state::mail::MissingWrites;
 use ringkeeper_state::snapshot::Loaded;
-use ringkeeper_wire::base::{Epoch, Instant, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, WallMs, Zxid};
 use ringkeeper_wire::marks::mark;
 
 use super::Member;
@@ -39,6 +39,8 @@ pub(crate) struct KnownCommits {
     pub(crate) epoch_ends: EpochEnds,
     /// What the last NEWLEADER has said. It counts from UPTODATE on.
     leaders_epoch_ends: EpochEnds,
+    /// The tag of the epoch that this member leads.
+    tag: u16,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,6 +80,7 @@ impl KnownCommits {
             old_epoch_since: None,
             epoch_ends,
             leaders_epoch_ends: EpochEnds::default(),
+            tag: 0,
         }
     }
 
@@ -113,22 +116,27 @@ impl KnownCommits {
         if self.is_tracked { self.through.min(core.zxids.proposed) } else { core.zxids.proposed }
     }
 
-    pub(crate) fn on_epoch_begun(&mut self, epoch: Epoch, is_leader: bool, core: &Core) {
+    /// Two leaders of one epoch begin at different times.
+    pub(crate) fn on_leading(&mut self, now: WallMs) {
+        self.tag = now.0 as u16;
+    }
+
+    pub(crate) fn on_epoch_begun(&mut self, epoch: Epoch, is_leader: bool, cx: &Context<'_>) {
         (self.standing, self.old_epoch_since) = (Standing::Agreed, None);
         let leaders = std::mem::take(&mut self.leaders_epoch_ends);
-        self.epoch_ends = if is_leader { self.ends_before(epoch, core) } else { leaders };
+        self.epoch_ends = if is_leader { self.ends_before(epoch, cx) } else { leaders };
     }
 
     /// The ends as the leader of `epoch` knows them.
-    fn ends_before(&self, epoch: Epoch, core: &Core) -> EpochEnds {
+    fn ends_before(&self, epoch: Epoch, cx: &Context<'_>) -> EpochEnds {
         // `proposed` may already be the start of this epoch.
-        let proposed = Some(core.zxids.proposed).filter(|it| *it != epoch.begin()).unwrap_or_default();
-        self.epoch_ends.with(proposed.max(core.storage.journal.last_appended()), epoch)
+        let proposed = Some(cx.core.zxids.proposed).filter(|it| *it != epoch.begin()).unwrap_or_default();
+        self.epoch_ends.with(proposed.max(cx.core.storage.journal.last_appended()), epoch, self.tag)
     }
 
     /// A line for NEWLEADER's text. `led_epoch` is `None` on an observer master.
-    pub(crate) fn epoch_ends_line(&self, led_epoch: Option<Epoch>, core: &Core) -> String {
-        format!("\n{EPOCH_ENDS}{}\n", led_epoch.map_or(self.epoch_ends, |epoch| self.ends_before(epoch, core)))
+    pub(crate) fn epoch_ends_line(&self, led_epoch: Option<Epoch>, cx: &Context<'_>) -> String {
+        format!("\n{EPOCH_ENDS}{}\n", led_epoch.map_or(self.epoch_ends, |epoch| self.ends_before(epoch, cx)))
     }
 
     /// The state in memory is now a leader's snapshot, or is again the state on the disk.
@@ -301,7 +309,7 @@ impl FollowHandler<'_> {
         let commits = &mut self.ensemble.commits;
         let ends = text.lines().find_map(|line| EpochEnds::parse(line.strip_prefix(EPOCH_ENDS)?));
         commits.leaders_epoch_ends = ends.unwrap_or_default();
-        match commits.leaders_epoch_ends.skip(commits.through) {
+        match commits.leaders_epoch_ends.lacks(commits.through, &commits.epoch_ends) {
             Some(after)
                 if commits.is_tracked
                     && !commits.is_released()

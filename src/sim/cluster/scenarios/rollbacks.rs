@@ -94,10 +94,16 @@ fn must_serve_again(s: &mut Script, intact: usize) -> Step {
 fn report_and_rejoin(lost: Lost, newer_count: usize) -> impl Fn(&mut Script) -> Step {
     move |s| {
         let (intact, last) = roll_back_majority(s, lost, newer_count)?;
+        forget_epoch_ends(s, intact);
         must_report(s, intact, last)?;
         rejoin(s, intact)?;
         must_serve_again(s, intact)
     }
+}
+
+/// As after a time under an Apache leader. The member must be down.
+fn forget_epoch_ends(s: &mut Script, member: usize) {
+    s.members[member].epochs.progress_files.iter_mut().flatten().for_each(|it| it.epoch_ends = Default::default());
 }
 
 fn with_snapshots() -> Plan {
@@ -128,29 +134,43 @@ fn a_member_keeps_the_writes_whose_zxids_were_given_out_again() {
 #[test]
 fn a_member_keeps_the_writes_that_a_snapshot_of_a_later_epoch_lacks() {
     let mark = "a member refuses a snapshot that contradicts its commits";
-    scenario(&with_snapshots(), mark, Invariant(80), report_and_rejoin(Lost::InKnownEpoch, 9));
+    scenario(&with_snapshots(), mark, Invariant(80), |s| {
+        let (intact, last) = roll_back_majority(s, Lost::InKnownEpoch, 9)?;
+        let others = Vec::from_iter((0..3).filter(|member| *member != intact));
+        for member in &others {
+            s.stop(*member);
+            forget_epoch_ends(s, *member);
+        }
+        others.iter().try_for_each(|member| s.boot(*member))?;
+        s.await_all_serving()?;
+        must_report(s, intact, last)?;
+        rejoin(s, intact)?;
+        must_serve_again(s, intact)
+    });
 }
 
 /// The lost writes have created znodes, and the ensemble has since created and deleted more of their siblings. The
 /// snapshot alone looks as if the lost znodes had been deleted too.
 #[test]
 fn a_member_keeps_the_writes_whose_loss_later_writes_hide() {
-    scenario(&with_snapshots(), "a member refuses a leader that has skipped its commits", Invariant(80), |s| {
-        let (intact, last) = roll_back_majority(s, Lost::InKnownEpoch, 0)?;
-        for _ in 0..9 {
-            s.request(create("/sibling", &open_acl()))?;
-            s.request(Op::Delete { path: "/sibling".into(), version: -1 })?;
-        }
-        s.wait_ms(500)?;
-        // The ends must survive a restart, and reach the next leader.
-        let others = Vec::from_iter((0..3).filter(|member| *member != intact));
-        others.iter().try_for_each(|member| s.restart(*member))?;
-        s.await_all_serving()?;
-        s.make_leader(if s.roles() == [others[0]] { others[1] } else { others[0] })?;
-        must_report(s, intact, last)?;
-        rejoin(s, intact)?;
-        must_serve_again(s, intact)
-    });
+    for lost in [Lost::InKnownEpoch, Lost::InReusedEpoch] {
+        scenario(&with_snapshots(), "a member refuses a leader that has skipped its commits", Invariant(80), |s| {
+            let (intact, last) = roll_back_majority(s, lost, 0)?;
+            for _ in 0..9 {
+                s.request(create("/sibling", &open_acl()))?;
+                s.request(Op::Delete { path: "/sibling".into(), version: -1 })?;
+            }
+            s.wait_ms(500)?;
+            // The ends must survive a restart, and reach the next leader.
+            let others = Vec::from_iter((0..3).filter(|member| *member != intact));
+            others.iter().try_for_each(|member| s.restart(*member))?;
+            s.await_all_serving()?;
+            s.make_leader(if s.roles() == [others[0]] { others[1] } else { others[0] })?;
+            must_report(s, intact, last)?;
+            rejoin(s, intact)?;
+            must_serve_again(s, intact)
+        });
+    }
 }
 
 /// The member has the highest zxid, and would win the election.

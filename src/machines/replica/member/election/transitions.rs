@@ -44,7 +44,7 @@ impl Member {
         self.epoch_change.end_plan();
         self.ensemble.voting.on_epoch_begun(epoch);
         self.ensemble.connector.on_epoch_begun();
-        self.ensemble.commits.on_epoch_begun(epoch, matches!(self.role, Role::Leading(_)), cx.core);
+        self.ensemble.commits.on_epoch_begun(epoch, matches!(self.role, Role::Leading(_)), cx);
         self.stalls.on_epoch_begun();
         self.learner_sync.on_epoch_begun();
         self.diagnostics.on_epoch_begun(epoch, self.ensemble.voting.leader(), &self.role, cx);

@@ -70,13 +70,14 @@ impl SyncHandler<'_> {
 
     /// Everything up to `through` is queued for the learner. From here on it gets the live stream.
     fn start_live_stream(&mut self, link: LinkId, through: Zxid, cx: &mut Context<'_>) {
+        let led_epoch = if let Master::Leader(leader) = &self.master { Some(Epoch(leader.epoch())) } else { None };
+        let ends = self.ensemble.commits.epoch_ends_line(led_epoch, cx);
         let views = self.ensemble.views();
         let credentials = &self.ensemble.voting.credentials;
         let request = if self.master.learners().has_notice() { ASKS_FOR_NOTICES } else { "" };
         match &mut self.master {
             Master::Leader(leader) => {
                 // NEWLEADER carries the list of servers, the membership key and the ends of the epochs.
-                let ends = self.ensemble.commits.epoch_ends_line(Some(Epoch(leader.epoch())), cx.core);
                 let config = credentials.list_with_key(views.newest()) + &ends + request;
                 cx.steps.leader(|out| leader.follow(link, through, through, &config, out));
             }
@@ -84,7 +85,7 @@ impl SyncHandler<'_> {
                 // An observer master passes on only what is committed.
                 let is_committed = views.newest().version <= through.0;
                 let list = credentials.list_with_key(if is_committed { views.newest() } else { &views.active });
-                let config = list + &self.ensemble.commits.epoch_ends_line(None, cx.core) + request;
+                let config = list + &ends + request;
                 cx.steps.master(|out| master.follow(link, through, &config, out));
             }
         }

@@ -44,6 +44,7 @@ pub(super) fn answer_when_confirmed(leader: &mut Leader, origin: Origin, kind: A
 impl Member {
     /// Takes the leader's role, after this server was elected or appointed.
     pub(super) fn lead(&mut self, cx: &mut Context<'_>) {
+        self.ensemble.commits.on_leading(cx.now.wall);
         let settings = &self.ensemble.settings;
         let last = cx.core.zxids.proposed;
         // If the data was just restored from a backup, its new zxids should exceed all that the old ensemble used. The
