@@ -64,7 +64,7 @@ STEPS = [
     suite("install", SYSTEM, "python3 tests/install/run.py", "system debian jars39 sasl installing"),
     pytest("servers", DEFAULT, "tests/servers -m 'not system' -k 'not the_guess_of_a_member and not upgrade_from_the_last' "
            "--ignore-glob '*/test_watch_*.py'",
-           "debian jars39"),
+           "tools debian jars39"),
     suite("hostile", SYSTEM, "python3 tests/hostile/run.py", "system debian"),
     suite("operate", SYSTEM, "python3 tests/operate/run.py", "system debian jars39 kazoo cclient monitoring"),
     suite("console", SYSTEM, "python3 tests/console/run.py", "system debian jars39 sasl browser"),
