@@ -47,19 +47,19 @@ def waits_for_a_quorum(cluster, member, reader, plain):
 def test_reads_are_linearizable(leading, settings):
     kinds = ["ringkeeper", "ringkeeper", leading]
     with Cluster(kinds, tick=CALM_TICK, settings=LONG_SESSIONS + settings) as cluster:
-        leader = cluster.lead(leading)
+        cluster.lead(leading)
         member = next(member for member in cluster.followers() if member.kind == "ringkeeper")
         with member.connect() as plain, member.connect() as reader:
             plain.create("/value")
             if not settings:
                 keeper.log_in(reader, "linearizable")
             never_stale(cluster, member, reader)
-            zxid, rounds = leader.status()[1], int(member.monitor()["zk_read_barrier_count"])
+            zxid, rounds = member.status()[1], int(member.monitor()["zk_read_barrier_count"])
             for xid in range(100):
                 ask(reader, xid)
             for xid in range(100):
                 reader._reply(xid)
-            logged, rounds = leader.status()[1] - zxid, int(member.monitor()["zk_read_barrier_count"]) - rounds
+            logged, rounds = member.status()[1] - zxid, int(member.monitor()["zk_read_barrier_count"]) - rounds
             expect(rounds > 0 and logged == (0 if leading == "ringkeeper" else rounds), f"{rounds} rounds, {logged} logged")
             if not settings:
                 waits_for_a_quorum(cluster, member, reader, plain)
