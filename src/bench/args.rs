@@ -5,7 +5,8 @@ use ringkeeper_wire::base::duration::flag as parse_duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringkeeper_client::{Login, LoginArgs, Stores};
+use ringkeeper_client::{Login, Stores};
+use ringkeeper_remote::{LoginArgs};
 use ringkeeper_wire::base::saved;
 
 use super::applications::ApplicationArgs;

@@ -165,7 +165,7 @@ pub(crate) struct CertArgs {
     pub client: Vec<String>,
 
     /// Validity of the server and client certificates, in days or with a unit: 90, 90d, 52w.
-    #[arg(long, default_value_t = 730, value_parser = ringkeeper_client::time_flags::days)]
+    #[arg(long, default_value_t = 730, value_parser = ringkeeper_remote::time_flags::days)]
     pub days: u32,
 }
 

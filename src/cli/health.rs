@@ -20,7 +20,7 @@ pub(crate) struct HealthArgs {
     pub zoo_cfg: Option<PathBuf>,
 
     /// Wait up to this long for the server to serve, like 30s or 5m.
-    #[arg(long, default_value = "0s", value_parser = ringkeeper_client::time_flags::seconds::<u64>, value_name = "TIME")]
+    #[arg(long, default_value = "0s", value_parser = ringkeeper_remote::time_flags::seconds::<u64>, value_name = "TIME")]
     pub wait: u64,
 
     /// Print JSON: ok, and either state or error and code.
@@ -96,7 +96,7 @@ fn get(port: &HttpPort, target: &str) -> Result<Value, String> {
     let tls = port.tls.as_ref().filter(|_| !port.speaks_plain).map(client_with_server_stores).transpose()?.flatten();
     let server = local_address(port.address).to_string();
     let options = Options { tls, connect_timeout: TIMEOUT, ..Options::new(&server)? };
-    ringkeeper_client::http::request(&options, &server, "GET", target).map_err(|error| error.to_string())
+    ringkeeper_remote::http::request(&options, &server, "GET", target).map_err(|error| error.to_string())
 }
 
 fn config_of(args: &HealthArgs) -> Result<Config, ConfigError> {

@@ -9,14 +9,14 @@ use std::time::Duration;
 use ringkeeper_wire::base::PeerAddress;
 
 use super::dial::{self, CONNECTION_CLOSED, NO_CLIENT_PORT, NO_SESSION};
-use super::roll::{Answer, at_once};
+use super::words::{Answer, at_once};
 use super::{Error, Options, ask};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The protocol that a port speaks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub enum Protocol {
     Tls,
     Http,
     Unknown,
@@ -24,7 +24,7 @@ pub(crate) enum Protocol {
 
 impl Protocol {
     /// Sends an empty ClientHello. TLS answers with an alert, and HTTP with a status.
-    pub(crate) fn at(options: &Options, server: &PeerAddress) -> Protocol {
+    pub fn at(options: &Options, server: &PeerAddress) -> Protocol {
         let mut start = [0; 2];
         let plain = Options { tls: None, ..options.clone() };
         let Ok(mut stream) = dial::open(&plain, server, Default::default(), PROBE_TIMEOUT) else {

@@ -15,7 +15,7 @@ use super::session::{ConnectResponse, XID_AUTH, auth_record, request_frame};
 use super::{Error, Login, Options, Stream, kerberos};
 
 /// The size limit for a reply. The names of several million children fit.
-pub(crate) const ANSWER_BYTES_MAX: usize = 256 << 20;
+pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// The longest answer during a handshake or a login.
 const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 /// ClickHouse Keeper refuses a session with a connect response that has this protocol version. The other fields look as
@@ -24,7 +24,7 @@ const CLICKHOUSE_REFUSAL_VERSION: i32 = 42;
 
 /// The order in which the addresses of one name are tried. The default is the resolver's order.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct AddressOrder {
+pub struct AddressOrder {
     /// Shuffles the addresses, as Java's client does. A client keeps its seed, so that its retries reach every address.
     pub seed: Option<u64>,
     /// Counts the passes over the server list. One name may resolve to all members, so each pass starts at another
@@ -47,7 +47,7 @@ impl AddressOrder {
 }
 
 /// Connects to the first address of `server` that accepts. `timeout` holds for each later read and write, too.
-pub(crate) fn open(
+pub fn open(
     options: &Options,
     server: &PeerAddress,
     order: AddressOrder,
@@ -98,7 +98,7 @@ pub(crate) const NO_CLIENT_PORT: &str = "does not answer like a client port";
 pub(crate) const CONNECTION_CLOSED: &str = "it closes the connection";
 
 /// A socket error in words for the user.
-pub(crate) fn explain(error: &io::Error) -> String {
+pub fn explain(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
         ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),

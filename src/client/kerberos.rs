@@ -13,7 +13,7 @@ use super::Error;
 /// - `NAME/_HOST` tries the canonical name of `address`, then `host`.
 /// - `NAME/HOST` is used as it is.
 /// - `NAME` tries `host`, then the canonical name.
-pub(crate) fn begin(
+pub fn begin(
     keytab: Option<&Keytab>,
     service: &str,
     host: &str,

@@ -5,56 +5,37 @@
 //! session: it pings, moves to another server when one fails, logs in again and sets the watches again.
 //!
 //! ```text
-//!   args.rs, stores.rs  the command line              handle.rs    the caller's side of a session
-//!   options.rs          servers and credentials       requests.rs  one method for each operation
-//!   dial.rs             a connection and its login    change.rs    writes, alone or in a transaction
-//!   stream.rs           plain or with TLS             session.rs   requests and replies, without a socket
-//!   words.rs            four-letter words             watches.rs   the watches to set again
-//!   error.rs            errors                        driver.rs    the thread
-//!   http.rs             a request to an AdminServer   slow.rs      its list of slow requests
-//!   roll.rs             which members are in sync     listener.rs  the thread that delivers events
-//!   codes.rs            an admin port's error codes   diagnosis.rs why a server refuses a session
+//!   options.rs    servers and credentials           handle.rs    the caller's side of a session
+//!   stores.rs     key stores and trust stores       requests.rs  one method for each operation
+//!   dial.rs       a connection and its login        change.rs    writes, alone or in a transaction
+//!   stream.rs     plain or with TLS                 session.rs   requests and replies, without a socket
+//!   words.rs      four-letter words                 watches.rs   the watches to set again
+//!   diagnosis.rs  why a server refuses a session    driver.rs    the thread
+//!   error.rs      errors                            listener.rs  the thread that delivers events
 //! ```
 //!
 //! Recipes such as locks, and terminal output, are in the `tools` crate.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-mod args;
 mod change;
 mod clock;
-#[doc(hidden)]
-pub mod codes;
 mod diagnosis;
-mod dial;
+pub mod dial;
 mod driver;
 mod error;
-#[doc(hidden)]
-pub mod evidence;
 mod extensions;
 mod handle;
-#[doc(hidden)]
-pub mod http;
-mod kerberos;
+pub mod kerberos;
 mod listener;
 mod options;
-#[doc(hidden)]
-pub mod refusals;
 mod requests;
-#[doc(hidden)]
-pub mod roll;
 mod session;
-mod slow;
 mod stores;
 mod stream;
-#[doc(hidden)]
-pub mod time_flags;
-#[doc(hidden)]
-pub mod undialable;
 mod watches;
 mod words;
 
-pub use args::ConnectArgs;
 pub use change::{Change, Done, Lifetime, NewNode, Refusal};
 pub use error::Error;
 pub use extensions::ChildrenPage;
@@ -69,15 +50,8 @@ pub use ringkeeper_wire::codec::reply::EventKind;
 pub use session::{Event, State, Status};
 pub use stores::{Stores, open_store, read_password};
 pub use watches::{Watch, WatchType};
-
-// For the commands of the binary.
-#[doc(hidden)]
-pub use {
-    args::LoginArgs,
-    diagnosis::why_no_answer,
-    dial::Handshake,
-    extensions::Abilities,
-    slow::SlowRequest,
-    stream::Stream,
-    words::{ask, field},
-};
+pub use words::{Answer, ask, at_once, field};
+pub use diagnosis::{Protocol, why_no_answer};
+pub use dial::Handshake;
+pub use extensions::Abilities;
+pub use stream::Stream;

@@ -57,12 +57,12 @@ impl Stream {
         Stream { socket, tls: session.map(records).map(Box::new) }
     }
 
-    pub(crate) fn peer_ip(&self) -> Option<std::net::IpAddr> {
+    pub fn peer_ip(&self) -> Option<std::net::IpAddr> {
         self.socket.peer_addr().ok().map(|address| address.ip())
     }
 
     /// The address of the other end, if that end is on this host.
-    pub(crate) fn local_peer(&self) -> Option<SocketAddr> {
+    pub fn local_peer(&self) -> Option<SocketAddr> {
         let (own, peer) = (self.socket.local_addr().ok()?, self.socket.peer_addr().ok()?);
         ringkeeper_sys::admin_key::is_local(own, peer).then_some(peer)
     }

@@ -19,7 +19,7 @@ use super::hot_paths::{self, Selection};
 use super::path_load::Load;
 use super::user::User;
 use super::{Answer, Console, compute, locked};
-use crate::control::{Failure, SlowRequest, slow_requests};
+use ringkeeper_http::{Failure, SlowRequest, slow_requests};
 
 const ROUNDS_PER_SECOND: u32 = 4;
 const ROUND: Duration = Duration::from_millis(1000 / ROUNDS_PER_SECOND as u64);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// How many results of one kind are kept.
 const ENTRIES_MAX: usize = 4;

@@ -20,7 +20,7 @@ use super::session::{conflict, write};
 use super::user::{User, check_path};
 use super::znodes::{PathQuery, subtree_bytes};
 use super::{Answer, Console, bad_request, forbidden};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// A user of a console in write mode. In read mode a request is refused before its body is read.
 pub(super) struct Editor(User);

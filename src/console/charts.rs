@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::timeline::Event;
 use super::user::User;
 use super::{Answer, Console, compute, locked};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 const STEP: Duration = Duration::from_secs(2);
 /// While no browser asks, only every fifth step takes a sample.

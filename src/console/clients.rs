@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::members::Gathered;
 use super::user::User;
 use super::{Answer, compute, locked};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// How many of a client's names are shown, and how many characters of each.
 const USERS_MAX: usize = 4;

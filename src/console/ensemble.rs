@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 
 use axum::Json;
 use ringkeeper_client::Options;
-use ringkeeper_client::roll::{self, Roll};
-use ringkeeper_client::undialable::Undialable;
+use ringkeeper_remote::roll::{self, Roll};
+use ringkeeper_remote::undialable::Undialable;
 use ringkeeper_machines::admin::{self, Word};
 use ringkeeper_state::mail::{ElectionReport, Report, SurveyKind};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use super::charts::{Executor, Pulse, clock};
 use super::user::User;
 use super::{Answer, Console, aside, locked};
-use crate::control::{Failure, readiness};
+use ringkeeper_http::{Failure, readiness};
 
 pub(super) struct Ensemble {
     /// This server's own statistics. `replica.member` is `None` on a standalone server.

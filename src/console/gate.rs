@@ -17,7 +17,7 @@ use ringkeeper_wire::base::limits;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Console, bad_request, forbidden};
-use crate::control::{Caller, Control, Failure, origin};
+use ringkeeper_http::{Caller, Control, Failure, origin};
 
 const HEADERS: [(&str, &str); 6] = [
     (

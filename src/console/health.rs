@@ -25,8 +25,8 @@ use super::charts::{HOUR_MS, Point, lost_lines, refused, total};
 use super::ensemble::{self, Ensemble};
 use super::user::User;
 use super::{Answer, compute, locked};
-use crate::control::znode_limits::{LimitUsage, LimitUsages};
-use crate::control::{Failure, readiness};
+use ringkeeper_http::znode_limits::{LimitUsage, LimitUsages};
+use ringkeeper_http::{Failure, readiness};
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::user::User;
 use super::{Answer, bad_request, clients, watchers};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// At most this many ephemerals are shown, and as many watches. So one slice is enough to look up their ACLs.
 const ROWS_MAX: usize = limits::CONSOLE_SLICE as usize;

@@ -12,7 +12,7 @@ use super::members::{Gathered, Missing};
 use super::path_load::{self, Load};
 use super::user::User;
 use super::{Answer, bad_request, compute};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// How many paths one member sends to another.
 const SENT_MAX: usize = 1000;

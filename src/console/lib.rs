@@ -1,7 +1,5 @@
-//! Everything that a server answers over HTTP. It all runs on the control thread and its workers.
-//!
-//! [`control`] has that thread, its listeners, the AdminServer, the probes and `/metrics`. The rest of this crate is
-//! the console behind the admin port: pages for a browser, and the JSON that they show.
+//! The console behind the admin port: pages for a browser, and the JSON that they show. It runs on the control thread
+//! of the crate `http`.
 //!
 //! Reading needs no session, no watch and no transaction. The data comes from the shards. A shard only copies a small
 //! part of its state at a time. The console then checks ACLs, searches and sorts. Expensive results are cached for all
@@ -18,7 +16,7 @@
 //!   query.rs     threads and memory limits for history queries; purge_throttle.rs slows listings for a purge
 //!
 //!   what the pages show: ensemble, timeline, znodes, search, watchers, locks, clients, holdings, activity, hot_paths,
-//!   charts, past (the history of the znodes), health, refusals, evidence, manual
+//!   charts, past (the history of the znodes), health, refusals, manual
 //! ```
 //!
 //! Session ids, server ids and zxids are strings in JSON: a browser's numbers have only 53 bits.
@@ -31,10 +29,8 @@ mod cache;
 mod changes;
 mod charts;
 mod clients;
-pub mod control;
 mod end_session;
 mod ensemble;
-mod evidence;
 mod gate;
 mod health;
 mod holdings;
@@ -56,29 +52,23 @@ mod user;
 mod watchers;
 mod znodes;
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use axum::extract::DefaultBodyLimit;
-use axum::http::StatusCode;
 use axum::routing::{get, post};
-use axum::{Json, Router, middleware};
+use axum::{Router, middleware};
 use cache::Cache;
 pub use manual::offer_manual;
 use ringkeeper_config::{ConsoleMode, EffectiveSetting};
 use ringkeeper_state::mail::Report;
 use ringkeeper_wire::base::{SessionId, Zxid, limits};
 use serde_json::Value;
-use tokio::sync::Semaphore;
 
-use crate::control::{Control, Failure, aside};
+use ringkeeper_http::{Answer, Control, aside, bad_request, compute, forbidden, locked};
 
-type Answer = Result<Json<Value>, Failure>;
 
 /// The settings in effect. SIGHUP changes them.
 pub type Effective = Arc<Mutex<Vec<EffectiveSetting>>>;
-
-/// The current limits on the history of znodes: its age, its size and the excluded paths. SIGHUP changes them.
-pub type HistoryBounds = Arc<Mutex<ringkeeper_history::Bounds>>;
 
 struct Console {
     effective: Effective,
@@ -115,7 +105,7 @@ struct ConsoleState {
     /// Keyed by the averaging period, and by the login.
     others_reads: Cache<(Option<u32>, Option<String>), members::Gathered<hot_paths::LoadWithAcls>>,
     /// Keyed by the login that was sent to the other members.
-    refusals: Cache<Option<String>, ringkeeper_client::refusals::EnsembleTable>,
+    refusals: Cache<Option<String>, ringkeeper_remote::refusals::EnsembleTable>,
     /// The other members' chart samples, keyed by the start of the requested period.
     others_points: Cache<i64, Vec<Value>>,
 }
@@ -190,22 +180,3 @@ pub fn router(control: &Control, effective: Effective) -> Router {
         .with_state(console)
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no holder panics")
-}
-
-/// Sorts, searches or checks ACLs on another thread. A job holds its permit until it ends, even if its request is gone.
-/// So browsers never take more than two threads for this.
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    static PERMITS: Semaphore = Semaphore::const_new(2);
-    let permit = PERMITS.acquire().await;
-    aside(move || (work(), permit).0).await
-}
-
-fn forbidden(why: impl Into<String>) -> Failure {
-    Failure::new(StatusCode::FORBIDDEN, why)
-}
-
-fn bad_request(why: impl Into<String>) -> Failure {
-    Failure::new(StatusCode::BAD_REQUEST, why)
-}

@@ -16,7 +16,7 @@ use super::clients::{self, Client};
 use super::members::Gathered;
 use super::user::User;
 use super::{Answer, Console, bad_request, compute};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// How much is shown.
 const RECIPES_MAX: usize = 100;

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Answer, compute};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// Every topic with its Markdown.
 type Pages = Vec<(&'static str, String)>;

@@ -5,20 +5,20 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use ringkeeper_auth::tls;
-use ringkeeper_client::http::Sender;
-use ringkeeper_client::roll::at_once;
-use ringkeeper_client::{Options, http};
-use ringkeeper_config::Config;
-use ringkeeper_state::mail::{ReplicaReport, SurveyKind};
+use ringkeeper_remote::http::Sender;
+use ringkeeper_client::at_once;
+use ringkeeper_client::{Options};
+use ringkeeper_remote::{http};
+use ringkeeper_http::admin_ports;
+use ringkeeper_state::mail::SurveyKind;
 use ringkeeper_wire::base::{PeerAddress, ServerId};
-use ringkeeper_zab::View;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::user::User;
 use super::{Answer, Console, aside, bad_request};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// The timeouts for another member's answer: to a short status request, and to a scan of its clients or watches.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,18 +44,6 @@ pub(super) struct Gathered<T> {
 pub(super) struct Missing {
     pub member: String,
     pub why: String,
-}
-
-/// Each member's admin address: its host with this server's port number, unless `ringkeeper.consoleMembers` overrides
-/// it.
-pub(super) fn admin_ports(config: &Config, replica: &ReplicaReport) -> Vec<(ServerId, PeerAddress)> {
-    let view = replica.member.as_ref().and_then(|it| View::parse(&it.view).ok()).unwrap_or_default();
-    let port = config.http.admin.as_ref().map_or(http::ADMIN_PORT, |admin| admin.address.port());
-    let ports = view.members.into_values().map(|member| {
-        let guessed = PeerAddress { host: member.addresses[0].host.clone(), port };
-        (member.id, config.console.members.get(&member.id).cloned().unwrap_or(guessed))
-    });
-    ports.collect()
 }
 
 impl Console {

@@ -25,7 +25,7 @@ use serde::Deserialize;
 use super::query::QuerySlot;
 use super::user::{User, check_path};
 use super::{Console, bad_request};
-use crate::control::{CodedFailure, Failure};
+use ringkeeper_http::{CodedFailure, Failure};
 
 const DEFAULT_CHANGE_LIMIT: usize = 100;
 

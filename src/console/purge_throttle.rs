@@ -11,7 +11,7 @@ use ringkeeper_history::answers::Known;
 use ringkeeper_history::caveats::Caveat;
 use tokio::runtime::Handle;
 
-use crate::control::{CodedFailure, Machines};
+use ringkeeper_http::{CodedFailure, Machines};
 
 /// How often a running query asks the replica about a purge.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -147,12 +147,12 @@ fn note_purge_in_failure(CodedFailure { failure, .. }: &mut CodedFailure) {
 #[cfg(test)]
 mod tests {
     use axum::http::StatusCode;
-    use ringkeeper_client::codes::Code;
+    use ringkeeper_remote::codes::Code;
     use ringkeeper_history::answers::Stretch;
     use ringkeeper_wire::base::Zxid;
 
     use super::*;
-    use crate::control::Failure;
+    use ringkeeper_http::Failure;
 
     /// Runs queries one after another for `duration`. Each reads for `step`. Returns their total reading time.
     fn reading_time(budget: &mut Budget, start: Instant, duration: Duration, step: Duration) -> Duration {

@@ -13,7 +13,7 @@ use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use ringkeeper_client::codes::Code;
+use ringkeeper_remote::codes::Code;
 use ringkeeper_config::ConsoleMode;
 use ringkeeper_history::answers::Known;
 use ringkeeper_history::caveats::{Caveat, CaveatCode, STALE};
@@ -31,7 +31,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 use super::forbidden;
 use super::purge_throttle::{PurgeThrottle, Purpose};
 use super::user::User;
-use crate::control::{CodedFailure, Failure};
+use ringkeeper_http::{CodedFailure, Failure};
 
 /// Two queries may run at a time.
 static SLOTS: Semaphore = Semaphore::const_new(2);

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::user::User;
 use super::{bad_request, forbidden};
-use crate::control::{Failure, Machines};
+use ringkeeper_http::{Failure, Machines};
 
 /// How long each reply is waited for, and how often the shard is asked for it.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringkeeper_machines::shard::Shard;
 
 use super::Console;
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// The pause after each slice. The timer rounds it up to the next millisecond.
 const PAUSE: Duration = Duration::from_micros(100);

@@ -60,7 +60,7 @@ use super::query::QuerySlot;
 use super::session::{WriteError, write};
 use super::user::User;
 use super::{Answer, Console, bad_request, compute, past};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 /// A larger undo would not fit on a web page, or within the timeout of one request.
 const ZNODES_MAX: usize = limits::CONSOLE_DELETED_MAX;

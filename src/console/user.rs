@@ -21,10 +21,10 @@ use subtle::ConstantTimeEq;
 use tokio::sync::OnceCell;
 
 use super::{Answer, Console, bad_request, forbidden, locked};
-use crate::control::access::{CallerAccess, Recording};
-use crate::control::sasl::KerberosUser;
-use crate::control::visibility::prefix;
-use crate::control::{Caller, Failure, connection_to_evict};
+use ringkeeper_http::access::{CallerAccess, Recording};
+use ringkeeper_http::sasl::KerberosUser;
+use ringkeeper_http::visibility::prefix;
+use ringkeeper_http::{Caller, Failure, connection_to_evict};
 
 const LOGINS_MAX: usize = 1024;
 const LOGIN_LIFETIME: Duration = Duration::from_secs(12 * 3600);

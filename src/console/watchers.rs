@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::user::User;
 use super::{Answer, compute};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 #[derive(Clone, PartialEq, Deserialize)]
 pub(super) struct WatcherQuery {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::user::User;
 use super::{Answer, Console, compute};
-use crate::control::Failure;
+use ringkeeper_http::Failure;
 
 const PAGE_ROWS: usize = 200;
 

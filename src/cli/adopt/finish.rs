@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ringkeeper_client::roll::Answer;
+use ringkeeper_client::Answer;
 use ringkeeper_config::Config;
 use ringkeeper_sys::layout::HOW_TO_MOVE;
 use ringkeeper_sys::outln;

@@ -7,7 +7,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use ringkeeper_client::roll::Answer;
+use ringkeeper_client::Answer;
 use ringkeeper_config::{Config, Request};
 use ringkeeper_convert::blocker;
 use ringkeeper_convert::running::{self, Running};

@@ -4,8 +4,9 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, FromArgMatches};
-use ringkeeper_client::roll::Answer;
-use ringkeeper_client::{Client, ConnectArgs, Error, Options};
+use ringkeeper_client::Answer;
+use ringkeeper_client::{Client, Error, Options};
+use ringkeeper_remote::{ConnectArgs};
 use ringkeeper_config::Config;
 use ringkeeper_sys::outln;
 use ringkeeper_wire::base::{ErrorCode, Zxid};

@@ -25,7 +25,7 @@ pub(crate) fn connection() -> Vec<(&'static str, String)> {
 fn ports(config: &Config) -> Vec<(&'static str, String)> {
     let (plain, secure) = (config.client.client_addr, &config.client.secure);
     let mut keys = Vec::from_iter(plain.or(secure.addr).map(|it| ("server", local_address(it).to_string())));
-    keys.retain(|(_, server)| server != ringkeeper_client::ConnectArgs::DEFAULT_SERVER);
+    keys.retain(|(_, server)| server != ringkeeper_remote::ConnectArgs::DEFAULT_SERVER);
     // If the server has only a TLS port, connect with the server's own key store and trust store.
     let uses_stores = plain.is_none() && secure.tls.trust_store.location.is_some();
     if let Some(admin) = config.http.admin.as_ref().filter(|it| it.speaks_plain) {

@@ -6,7 +6,7 @@ use clap::CommandFactory;
 use ringkeeper_config::LIVE_KEYS;
 use ringkeeper_config::environment::{VARIABLES, confluent_variables};
 use ringkeeper_config::keys::{Class, KEYS, Key, Origin};
-use ringkeeper_console::control::{COMMANDS, ROUTES};
+use ringkeeper_http::{COMMANDS, ROUTES};
 use ringkeeper_machines::admin::{Metric, catalogue};
 
 use crate::cli::{Cli, groups};

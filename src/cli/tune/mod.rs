@@ -55,7 +55,7 @@ pub(crate) struct TuneArgs {
     measure: bool,
 
     /// How long to measure, like 10s or 2m.
-    #[arg(long, default_value = "5s", value_parser = ringkeeper_client::time_flags::timeout, value_name = "TIME")]
+    #[arg(long, default_value = "5s", value_parser = ringkeeper_remote::time_flags::timeout, value_name = "TIME")]
     duration: Duration,
 
     #[command(flatten)]

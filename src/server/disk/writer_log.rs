@@ -13,7 +13,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringkeeper_console::HistoryBounds;
+use ringkeeper_http::HistoryBounds;
 use ringkeeper_state::writers::{FILE_PREFIX, HEADER, Record, Unsaved};
 use ringkeeper_sys::clock;
 use ringkeeper_sys::durable::private;

@@ -24,7 +24,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkeeper_console::control::ListWords;
+use ringkeeper_http::ListWords;
 use ringkeeper_machines::{replica, shard};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::{ToReplica, ToShard};

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ringkeeper_auth::sasl::TicketNews;
-use ringkeeper_console::control::{CallSender, MachineCall};
+use ringkeeper_http::{CallSender, MachineCall};
 use ringkeeper_machines::replica::room::RoomNews;
 use ringkeeper_machines::replica::{PeerNews, Reload, ReloadOrder, ReloadResult, StretchNews};
 use ringkeeper_machines::shard::SecureNews;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use ringkeeper_console::control::Machines;
+use ringkeeper_http::Machines;
 use ringkeeper_state::mail::{HostFacts, SurveyKind};
 use ringkeeper_zab::{Member, View};
 

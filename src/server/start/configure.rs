@@ -102,7 +102,7 @@ fn boot_and_serve(
     host.certificates = Certificates::new(clients_keys.iter().chain(&members_keys).cloned());
     let (boot_host, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
     let (board, bounds) = (setup.host.clone(), reloader.history.clone());
-    let list_words = ringkeeper_console::control::ListWords::default();
+    let list_words = ringkeeper_http::ListWords::default();
     let extras = Extras {
         stopper: None,
         handshake_rules: HandshakeRules::new(config),
@@ -194,7 +194,7 @@ fn plain_setup(config: &Config, places: Vec<Place>) -> Setup {
 pub(super) fn run_embedded(
     config: &Config,
     stopper: std::os::fd::OwnedFd,
-    ready: impl FnOnce(ringkeeper_console::control::CallSender<Replica, replica::Effects>),
+    ready: impl FnOnce(ringkeeper_http::CallSender<Replica, replica::Effects>),
 ) -> Result<(), ServeError> {
     let (directory_state, calls) = (DirectoryState::in_directories(config).map_err(ServeError::Boot)?, Cell::new(None));
     serve_with(

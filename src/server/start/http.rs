@@ -5,8 +5,9 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use ringkeeper_config::{Config, ConsoleMode, HttpPort};
-use ringkeeper_console::control::{self, HttpListener, Keys, ListWords, Machines, Purpose};
-use ringkeeper_console::{Effective, HistoryBounds};
+use ringkeeper_http::{HttpListener, Keys, ListWords, Machines, Purpose};
+use ringkeeper_console::Effective;
+use ringkeeper_http::HistoryBounds;
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
 
@@ -48,7 +49,7 @@ pub(super) fn start(
         }
         listeners.push(bound);
     }
-    control::start(listeners, machines.clone(), words, config, auth, |control| {
+    ringkeeper_http::start(listeners, machines.clone(), words, config, auth, |control| {
         control.follow_history_bounds(bounds.clone());
         ringkeeper_console::router(control, effective.clone())
     })

@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use ringkeeper_config::{CpuSet, EnginePreference};
-use ringkeeper_console::control::{CallSender, ListWords, Machines};
+use ringkeeper_http::{CallSender, ListWords, Machines};
 use ringkeeper_machines::replica::{self, GuardSettings, PeerPort};
 use ringkeeper_machines::shard;
 use ringkeeper_sys::clock;
@@ -237,7 +237,7 @@ pub(super) struct Extras {
     pub handshake_rules: HandshakeRules,
     pub stop_delay_ms: i64,
     pub packs_journal: bool,
-    pub history_settings: Option<ringkeeper_console::HistoryBounds>,
+    pub history_settings: Option<ringkeeper_http::HistoryBounds>,
     pub journal_cpus: Option<CpuSet>,
     /// The source of the host facts that are published periodically on [`Setup::host`].
     pub host: Option<Host>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use ringkeeper_config::{Config, Machine, Nowhere, Outside, Request, Setting, assemble, keys};
-use ringkeeper_console::control::CallSender;
+use ringkeeper_http::CallSender;
 use ringkeeper_machines::replica::{Effects, EndAt, Ending, Replica};
 use ringkeeper_wire::base::{AuthIds, Now, SessionId};
 use socket2::{Domain, Socket, Type};

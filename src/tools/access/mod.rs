@@ -5,8 +5,9 @@ mod refusals;
 mod suggest;
 
 pub use refusals::{RefusalsArgs, refusals};
-use ringkeeper_client::roll::at_once;
-use ringkeeper_client::{ConnectArgs, Options, http};
+use ringkeeper_client::at_once;
+use ringkeeper_client::{Options};
+use ringkeeper_remote::{ConnectArgs, http};
 use serde::de::DeserializeOwned;
 pub use suggest::{SuggestArgs, suggest};
 

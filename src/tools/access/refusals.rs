@@ -1,6 +1,6 @@
 //! `ringkeeper access refusals` lists the clients that the access rules have refused, or would refuse.
 
-use ringkeeper_client::refusals::{EnsembleTable, MemberState, PathRow, Row};
+use ringkeeper_remote::refusals::{EnsembleTable, MemberState, PathRow, Row};
 use ringkeeper_wire::base::WallMs;
 
 use super::{Members, fail, member_name, unwritten};

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, ToSocketAddrs};
 
-use ringkeeper_client::http::Sender;
-use ringkeeper_client::{Error, Options, http, parse_address};
+use ringkeeper_remote::http::Sender;
+use ringkeeper_client::{Error, Options, parse_address};
+use ringkeeper_remote::{http};
 use ringkeeper_history::json::parse_hex;
 use ringkeeper_state::mail::MissingWrites;
 use ringkeeper_state::snapshot::Provenance;

@@ -4,7 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use ringkeeper_client::{Client, Options, http};
+use ringkeeper_client::{Client, Options};
+use ringkeeper_remote::{http};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::PeerAddress;
 

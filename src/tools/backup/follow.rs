@@ -13,8 +13,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ringkeeper_auth::tls::CERTIFICATE;
-use ringkeeper_client::codes::Code;
-use ringkeeper_client::http::{Otherwise, Sender, Transfer};
+use ringkeeper_remote::codes::Code;
+use ringkeeper_remote::http::{Otherwise, Sender, Transfer};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_sys::durable;
 use ringkeeper_wire::base::{WallMs, Zxid};

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use ringkeeper_client::roll::at_once;
-use ringkeeper_client::{ConnectArgs, Error, Options, http, parse_address};
+use ringkeeper_client::at_once;
+use ringkeeper_client::{Error, Options, parse_address};
+use ringkeeper_remote::{ConnectArgs, http};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::{WallMs, Zxid};
 use serde::Deserialize;
@@ -29,7 +30,7 @@ pub(super) struct MemberArgs {
     pub admin: Option<String>,
 
     /// How long to wait for a member that sends nothing during a save or restore
-    #[arg(long, default_value = "5m", value_parser = ringkeeper_client::time_flags::timeout, value_name = "TIME")]
+    #[arg(long, default_value = "5m", value_parser = ringkeeper_remote::time_flags::timeout, value_name = "TIME")]
     timeout: Duration,
 
     /// Whether --server comes from a flag, a variable or a profile. The parser of profiles sets it.

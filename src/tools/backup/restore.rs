@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringkeeper_client::Options;
-use ringkeeper_client::codes::Code;
-use ringkeeper_client::http::{self, Transfer};
-use ringkeeper_client::roll::at_once;
+use ringkeeper_remote::codes::Code;
+use ringkeeper_remote::http::{self, Transfer};
+use ringkeeper_client::at_once;
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::upwards;
 use ringkeeper_machines::replica::RestoreLimits;
@@ -78,7 +78,7 @@ struct IsServerNamed(bool);
 impl clap::FromArgMatches for IsServerNamed {
     fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
         let is_usual =
-            matches.get_one::<String>("server").is_none_or(|it| it == ringkeeper_client::ConnectArgs::DEFAULT_SERVER);
+            matches.get_one::<String>("server").is_none_or(|it| it == ringkeeper_remote::ConnectArgs::DEFAULT_SERVER);
         Ok(IsServerNamed(!is_usual || matches.value_source("server") != Some(clap::parser::ValueSource::DefaultValue)))
     }
 

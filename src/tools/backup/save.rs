@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringkeeper_client::Options;
-use ringkeeper_client::codes::Code;
-use ringkeeper_client::http::{Otherwise, Sender, Transfer};
+use ringkeeper_remote::codes::Code;
+use ringkeeper_remote::http::{Otherwise, Sender, Transfer};
 use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_wire::base::{WallMs, Zxid};
 

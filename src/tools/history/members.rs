@@ -11,7 +11,7 @@
 use std::cell::OnceCell;
 use std::rc::Rc;
 
-use ringkeeper_client::codes::{Code, Coded};
+use ringkeeper_remote::codes::{Code, Coded};
 use ringkeeper_client::{Client, Options};
 use ringkeeper_history::answers::{Changes, Known, LastAccident, Op, Past, Reversals, Selection, Stretch};
 use ringkeeper_history::caveats::{Caveat, CaveatCode};

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ringkeeper_client::ConnectArgs;
+use ringkeeper_remote::ConnectArgs;
 use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Changes, Known, Past};
 use ringkeeper_history::moment::Moment;

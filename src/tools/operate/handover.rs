@@ -1,7 +1,7 @@
 //! `ringkeeper handover`: asks a server to give its leadership to another one.
 
 use clap::Args;
-use ringkeeper_client::codes::Code;
+use ringkeeper_remote::codes::Code;
 use ringkeeper_sys::outln;
 
 use super::admin_port::AdminPort;

@@ -9,8 +9,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use ringkeeper_client::roll::{Answer, Roll, client_address};
-use ringkeeper_client::{ConnectArgs, Error, Options, Reconfig};
+use ringkeeper_client::{Answer};
+use ringkeeper_remote::roll::{Roll, client_address};
+use ringkeeper_client::{Error, Options, Reconfig};
+use ringkeeper_remote::{ConnectArgs};
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::{ErrorCode, ServerId};
 use ringkeeper_zab::{Member, View};
@@ -27,7 +29,7 @@ pub struct MemberArgs {
     verb: Verb,
 
     /// How long to wait for the change to complete, like 90s or 10m.
-    #[arg(long, global = true, default_value = "5m", value_parser = ringkeeper_client::time_flags::seconds::<u32>, value_name = "TIME")]
+    #[arg(long, global = true, default_value = "5m", value_parser = ringkeeper_remote::time_flags::seconds::<u32>, value_name = "TIME")]
     timeout: u32,
 
     /// Allow a plaintext client port in the new server line, although no other line has one.
@@ -90,7 +92,7 @@ pub struct OkToStopArgs {
     wait: bool,
 
     /// With --wait: how long to wait, like 60s or 10m.
-    #[arg(long, default_value = "5m", requires = "wait", value_parser = ringkeeper_client::time_flags::seconds::<u32>, value_name = "TIME")]
+    #[arg(long, default_value = "5m", requires = "wait", value_parser = ringkeeper_remote::time_flags::seconds::<u32>, value_name = "TIME")]
     timeout: u32,
 
     #[command(flatten)]

@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use ringkeeper_client::http::is_on_this_host;
-use ringkeeper_client::roll::{Answer, Roll, at_once, certificate_problems, client_address};
-use ringkeeper_client::undialable::Undialable;
+use ringkeeper_remote::http::is_on_this_host;
+use ringkeeper_client::{Answer, at_once};
+use ringkeeper_remote::roll::{Roll, certificate_problems, client_address};
+use ringkeeper_remote::undialable::Undialable;
 use ringkeeper_client::{Client, Error, Options};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};

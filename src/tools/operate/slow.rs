@@ -1,7 +1,7 @@
 //! `ringkeeper slow`: a server's last slow requests, from its admin port.
 
 use clap::Args;
-use ringkeeper_client::SlowRequest;
+use ringkeeper_remote::SlowRequest;
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::WallMs;
 

@@ -1,7 +1,7 @@
 //! The commands of `ringkeeper shell`, and their common options. Each command's own options are in its module.
 
 use clap::{Args, Subcommand};
-use ringkeeper_client::ConnectArgs;
+use ringkeeper_remote::ConnectArgs;
 
 use super::output::Format;
 use super::past::When;

@@ -6,8 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringkeeper_client::roll::{at_once, client_address};
-use ringkeeper_client::{Error, Options, http};
+use ringkeeper_client::{at_once};
+use ringkeeper_remote::roll::{client_address};
+use ringkeeper_client::{Error, Options};
+use ringkeeper_remote::{http};
 use ringkeeper_wire::base::PeerAddress;
 use ringkeeper_zab::View;
 use serde::Deserialize;

@@ -20,7 +20,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use ringkeeper_client::{ConnectArgs, Options};
+use ringkeeper_client::{Options};
+use ringkeeper_remote::{ConnectArgs};
 use ringkeeper_sys::{errln, output};
 
 use self::observe::Observed;
@@ -40,7 +41,7 @@ pub struct StatusArgs {
     json: bool,
 
     /// Wait up to this long for the status to become GOOD, like 30s or 5m.
-    #[arg(long, default_value = "0s", value_parser = ringkeeper_client::time_flags::seconds::<u64>, value_name = "TIME")]
+    #[arg(long, default_value = "0s", value_parser = ringkeeper_remote::time_flags::seconds::<u64>, value_name = "TIME")]
     wait: u64,
 
     /// Also write a support bundle (.tar.gz): settings, metrics and health, without znode values or secrets.

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::ToSocketAddrs;
 use std::sync::Mutex;
 
-use ringkeeper_client::http::{Otherwise, Sender};
-use ringkeeper_client::roll::{Answer, Roll, at_once, certificate_problems, client_address};
-use ringkeeper_client::undialable::Undialable;
+use ringkeeper_remote::http::{Otherwise, Sender};
+use ringkeeper_client::{Answer, at_once};
+use ringkeeper_remote::roll::{Roll, certificate_problems, client_address};
+use ringkeeper_remote::undialable::Undialable;
 use ringkeeper_client::{Error, Options};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};

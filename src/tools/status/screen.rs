@@ -1,7 +1,7 @@
 //! Formats the result of `ringkeeper status`, as a table for people and as JSON.
 
 use anstyle::{AnsiColor, Style};
-use ringkeeper_client::roll::Roll;
+use ringkeeper_remote::roll::Roll;
 use ringkeeper_wire::base::ServerId;
 use serde::Serialize;
 use serde_json::{Value, json};

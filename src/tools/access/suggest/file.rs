@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringkeeper_client::evidence::Evidence;
+use ringkeeper_remote::evidence::Evidence;
 use ringkeeper_config::access::{rule_hiding_config, write};
 use ringkeeper_wire::base::Acl;
 

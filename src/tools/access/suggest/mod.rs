@@ -13,8 +13,8 @@ mod subtrees;
 mod tests;
 mod uses;
 
-use ringkeeper_client::evidence::Evidence;
-use ringkeeper_client::http::lacks_route;
+use ringkeeper_remote::evidence::Evidence;
+use ringkeeper_remote::http::lacks_route;
 use ringkeeper_config::access::FILE_BYTES_MAX;
 
 use super::{Answers, Members, fail, member_name, unwritten};

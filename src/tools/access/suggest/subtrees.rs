@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper_client::evidence::Znode;
+use ringkeeper_remote::evidence::Znode;
 use ringkeeper_state::access::Action;
 use ringkeeper_wire::base::{Id, path};
 

@@ -9,8 +9,10 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use clap::Args;
-use ringkeeper_client::roll::{Answer, Roll, at_once};
-use ringkeeper_client::{Error, Options, http};
+use ringkeeper_client::{Answer, at_once};
+use ringkeeper_remote::roll::{Roll};
+use ringkeeper_client::{Error, Options};
+use ringkeeper_remote::{http};
 use ringkeeper_sys::outln;
 use ringkeeper_wire::base::{ErrorCode, PeerAddress};
 use ringkeeper_zab::Member;

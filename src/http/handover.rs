@@ -1,0 +1,60 @@
+//! `POST /handover[?to=ID]`: moves the leadership from this server to another voter, and waits for the result.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use ringkeeper_remote::codes::Code;
+use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::phrases::{ASK_THE_LEADER, NO_LEADER};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::access::Recording;
+use super::{CodedFailure, Control, Failure};
+
+/// How long to wait for the new leader. The members abandon a failed handover well before this.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+#[derive(serde::Deserialize)]
+pub struct HandoverQuery {
+    to: Option<i64>,
+}
+
+pub async fn run(
+    State(control): State<Control>,
+    Query(query): Query<HandoverQuery>,
+    request: Parts,
+) -> Result<Json<Value>, CodedFailure> {
+    control.require_operator(&request, &[], Recording::On).await?;
+    let conflict = |why: String| Failure::new(StatusCode::CONFLICT, why);
+    // The current leader, and whether that is this server.
+    let leadership = || control.machines.replica(|replica, _, _| (replica.leader(), replica.leads()));
+    let (wanted, started_at) = (query.to.map(ServerId), Instant::now());
+    let Some(ensemble) = &control.config.ensemble else {
+        return Err(conflict("this server is standalone, so no other member can take over".to_owned()).into());
+    };
+    match leadership().await? {
+        (None, _) => return Err(conflict(format!("this server {NO_LEADER}")).with_code(Code::NoLeader)),
+        // Nothing to do: the wanted member already leads, or none was named and this server does not lead.
+        (Some(leader), leads) if wanted.map_or(!leads, |wanted| wanted == leader) => {
+            return Ok(Json(json!({ "leader": leader.0, "moved": false, "server": ensemble.my_id })));
+        }
+        (Some(leader), false) => {
+            return Err(conflict(format!("server {leader} {ASK_THE_LEADER}")).with_code(Code::NotLeader));
+        }
+        (Some(_), true) => {}
+    }
+    let successor = control.machines.replica(move |replica, now, out| replica.hand_over(wanted, now, out)).await?;
+    let successor = successor.map_err(conflict)?;
+    while started_at.elapsed() < HANDOVER_TIMEOUT {
+        sleep(POLL_INTERVAL).await;
+        if leadership().await?.0 == Some(successor) {
+            return Ok(Json(json!({ "leader": successor.0, "moved": true, "ms": started_at.elapsed().as_millis() })));
+        }
+    }
+    Err(conflict(format!("server {successor} has not taken over; its log says why")).into())
+}

@@ -1,0 +1,87 @@
+//! `GET /member`: this server's identity, state and member list, for the command-line tools. Needs no quorum.
+
+use axum::Json;
+use axum::extract::{Query, State};
+use ringkeeper_history::json::parse_hex;
+use ringkeeper_machines::replica::EndAt;
+use ringkeeper_state::mail::SurveyKind;
+use ringkeeper_wire::base::SessionId;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{Control, Failure, readiness};
+use crate::end_session::wait_as_json;
+
+/// The settings that `ringkeeper tune` must know, so that it does not advise them again. None is secret or reloadable.
+const TUNING_KEYS: [&str; 6] = [
+    "observerMasterPort",
+    "ringkeeper.earlyCommit",
+    "ringkeeper.leaderPriority",
+    "ringkeeper.pin",
+    "ringkeeper.shardCpus",
+    "ringkeeper.spinBeforeParkUs",
+];
+
+#[derive(Deserialize)]
+pub struct MemberQuery {
+    session: Option<String>,
+}
+
+/// Whether the session exists. `None` if unknown: this server has no leader, or the session may be local to another
+/// member.
+async fn has_session(control: &Control, session: Option<&str>) -> Result<Option<bool>, Failure> {
+    let Some(session) = session.and_then(parse_hex).map(SessionId) else { return Ok(None) };
+    let has_local = control.config.ensemble.is_some() && control.config.quorum.local_sessions_enabled;
+    let found = control.machines.replica(move |replica, _, _| replica.has_session(session)).await?;
+    Ok(found.filter(|has| *has || !has_local))
+}
+
+pub async fn show(
+    State(control): State<Control>,
+    Query(query): Query<MemberQuery>,
+) -> Result<Json<Value>, Failure> {
+    let has_session = has_session(&control, query.session.as_deref()).await?;
+    let mut end_wait = None;
+    if let Some(session) = query.session.as_deref().and_then(parse_hex).map(SessionId) {
+        end_wait = Some(control.machines.replica(move |it, _, _| it.holder_wait(Some(session), EndAt::Expiry)).await?);
+    }
+    let report = control.machines.survey(SurveyKind::Totals).await?;
+    let (replica, member) = (&report.replica, report.replica.member.as_ref());
+    let port = |key| replica.host.setting(key).parse::<u16>().ok();
+    let admin_ports = control.config.console.members.iter().map(|(id, at)| (id.to_string(), at.to_string().into()));
+    let (is_ready, reason) = readiness(replica);
+    let facts =
+        control.machines.replica(|replica, now, _| (replica.ensemble_id(), replica.recovery_points().gauges(now.wall)));
+    // `ages` holds the age in seconds of the last backups, and of the oldest state in the history.
+    let (ensemble, ages) = facts.await?;
+    let mechanism = control.config.auth.login.as_ref().map(|login| &login.mechanism);
+    let tuning = control.config.effective.iter().filter(|it| TUNING_KEYS.contains(&it.key.as_str()));
+    Ok(Json(json!({
+        "ensemble": ensemble.map(|id| id.to_string()),
+        "name": control.config.console.name,
+        "ages": Map::from_iter(ages.map(|(name, seconds)| (name.to_owned(), seconds.into()))),
+        "id": member.map(|it| it.me.to_string()),
+        "list": member.map(|it| &*it.view),
+        "client_port": port("clientPort"),
+        "secure_client_port": port("secureClientPort"),
+        "admin_ports": admin_ports.collect::<Map<_, _>>(),
+        "version": replica.host.version,
+        "jute_maxbuffer": control.config.client.jute_max_buffer_bytes,
+        "zxid": replica.last_zxid.to_string(),
+        "end_wait": end_wait.map(wait_as_json),
+        "ready": is_ready,
+        "reason": reason,
+        "no_quorum_reason": member.map(|it| &it.no_quorum_reason),
+        "voters_without_data": member.map(|it| Vec::from_iter(it.voters_without_data.iter().map(ToString::to_string))),
+        // The members whose data belongs to another ensemble.
+        "foreign_members": member.map(|it| Vec::from_iter(it.foreign_members.iter().map(ToString::to_string))),
+        "missing_writes": super::rejoin::to_json(member.and_then(|it| it.missing_writes)),
+        "certificate_problems": replica.host.certificate_problems,
+        "login_problems": Vec::from_iter(ringkeeper_machines::admin::logins::problems(&replica.host)),
+        "login": mechanism.map(|it| if it.keytab().is_some() { "kerberos" } else { "sasl" }),
+        "principal": mechanism.and_then(|it| it.keytab()?.principal.as_ref()),
+        "key_file": (*control.admin_key).as_ref().and_then(|key| key.file.to_str()),
+        "has_session": has_session,
+        "tuning": Map::from_iter(tuning.map(|it| (it.key.clone(), it.served_value().into()))),
+    })))
+}

@@ -1,0 +1,25 @@
+//! How the commands and the console reach running servers, other than through a session. The types of the admin port's
+//! answers that both sides use are here too.
+//!
+//! ```text
+//!   args.rs, time_flags.rs  the flags that name servers and logins   http.rs   a request to an admin port
+//!   roll.rs                 which members are in sync                codes.rs  the admin port's error codes
+//!   undialable.rs           voters that the leader cannot dial
+//!
+//!   answers of the admin port: evidence.rs, refusals.rs, slow.rs
+//! ```
+
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
+mod args;
+pub mod codes;
+pub mod evidence;
+pub mod http;
+pub mod refusals;
+pub mod roll;
+pub mod time_flags;
+pub mod undialable;
+mod slow;
+
+pub use args::{ConnectArgs, LoginArgs};
+pub use slow::SlowRequest;
