@@ -4,26 +4,20 @@
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ringkeeper_bench::BenchCommand;
-use ringkeeper_config::thread_plan::ThreadPlan;
-use ringkeeper_config::{Config, Request};
-use ringkeeper_server::{Log, ServeError};
+use ringkeeper_server::Log;
 use ringkeeper_sys::recycler::Recycler;
-use ringkeeper_sys::{errln, out, outln, output};
-use ringkeeper_tools::error::{CommandError, Explain, Form, Outcome};
-use ringkeeper_tools::operate;
-use ringkeeper_tools::service::{self, RootServer, ServerFiles};
-use ringkeeper_tools::shell::{with_interrupt_message, with_zkcli_hint};
+use ringkeeper_sys::{out, output};
+use ringkeeper_tools as tools;
+use tools::error::{CommandError, Explain, Form, Outcome};
+use tools::operate;
+use tools::shell::with_zkcli_hint;
 
 mod cli;
 
-use cli::access::Task;
-use cli::args::{CheckArgs, ExportArgs, ImportArgs};
-use cli::{Cli, Command, check, log};
+use cli::{Cli, Command, log};
 
 // Keeps freed memory blocks for reuse, in front of the system allocator.
 #[global_allocator]
@@ -31,12 +25,12 @@ static ALLOCATOR: Recycler = Recycler;
 
 fn main() -> ExitCode {
     abort_on_panic();
-    if let Some(code) = ringkeeper_tools::shell::run_as_guard() {
+    if let Some(code) = tools::shell::run_as_guard() {
         return code;
     }
     // If the binary is called as zkServer.sh, zkCli.sh or zkCleanup.sh, it behaves like that script.
     if let Some(code) =
-        ringkeeper_tools::shell::run_as_script_in(|| Some(cli::container::own_zoo_cfg()?.parent()?.to_owned()))
+        tools::shell::run_as_script_in(|| Some(tools::container::own_zoo_cfg()?.parent()?.to_owned()))
     {
         return code;
     }
@@ -53,42 +47,39 @@ fn main() -> ExitCode {
 fn run(Cli { command, log }: Cli) -> Outcome<ExitCode> {
     log::start(&log)?;
     cli::manual::offer_to_console();
+    let serve = |request| tools::serve::run(request, log::follow);
     match command {
         Command::Serve(args) => serve(args.request()?),
-        Command::Container(args) => cli::container::run(&args, serve),
-        Command::Health(args) => cli::health::run(&args),
-        Command::Adopt(args) => cli::adopt::run(&args),
-        Command::CheckConfig(args) => return check_config(&args),
-        Command::Tune(args) => cli::tune::run(&args, &args.config()?).or_code("RK1404"),
+        Command::Container(args) => tools::container::run(&args, serve),
+        Command::Health(args) => tools::health::run(&args),
+        Command::Adopt(args) => tools::adopt::run(&args),
+        Command::CheckConfig(args) => return tools::check::check_config(&args),
+        Command::Tune(args) => tools::tune::run(&args, &args.config()?).or_code("RK1404"),
         Command::Help(args) => cli::manual::help(&args),
         Command::Explain(args) => cli::manual::explain(&args),
-        Command::Shell(args) => return Ok(ringkeeper_tools::shell::run(*args)),
+        Command::Shell(args) => return Ok(tools::shell::run(*args)),
         Command::Completions { shell } => return Ok(cli::completions(shell)),
-        Command::Cert(args) => cli::cert::make(&args).map(|lines| out!("{lines}")).or_code("RK1205"),
-        Command::Bench(args) => bench(*args),
-        Command::SuperUser(args) => cli::super_user::run(&args).or_code("RK1206"),
-        Command::Access(args) => match args.task {
-            Task::AddUser(args) => cli::access::add_user(&args).or_code("RK1207"),
-            Task::Refusals(args) => ringkeeper_tools::access::refusals(&args),
-            Task::Suggest(args) => ringkeeper_tools::access::suggest(&args),
-        },
-        Command::Status(args) => ringkeeper_tools::status::run(&args),
+        Command::Cert(args) => tools::cert::make(&args).map(|lines| out!("{lines}")).or_code("RK1205"),
+        Command::Bench(args) => tools::bench::run(*args),
+        Command::SuperUser(args) => tools::super_user::run(&args).or_code("RK1206"),
+        Command::Access(args) => tools::access::run(&args),
+        Command::Status(args) => tools::status::run(&args),
         Command::Profile(args) => cli::profile::run(&args).or_code("RK6051"),
-        Command::Backup(args) => ringkeeper_tools::backup::run(&args),
-        Command::History(args) => ringkeeper_tools::history::history(&args),
-        Command::Undo(args) => ringkeeper_tools::history::undo(&args),
-        Command::EndSession(args) => ringkeeper_tools::end_session::run(&args),
+        Command::Backup(args) => tools::backup::run(&args),
+        Command::History(args) => tools::history::history(&args),
+        Command::Undo(args) => tools::history::undo(&args),
+        Command::EndSession(args) => tools::end_session::run(&args),
         Command::Member(args) => operate::member(&args),
         Command::OkToStop(args) => operate::ok_to_stop(&args),
         Command::Slow(args) => operate::slow(&args),
         Command::Inspect(args) => operate::inspect(&args),
         Command::Recover(args) => operate::recover(&args),
-        Command::Detach(args) => cli::container::detach(&args),
-        Command::Import(args) => import(&args),
+        Command::Detach(args) => tools::container::detach(&args),
+        Command::Import(args) => tools::convert::import(&args),
         Command::Purge(args) => operate::purge(&args),
         Command::Rejoin(args) => operate::rejoin(&args),
         Command::Handover(args) => operate::handover(&args),
-        Command::Export(args) => export(&args),
+        Command::Export(args) => tools::convert::export(&args),
     }
     .map(|()| ExitCode::SUCCESS)
 }
@@ -134,100 +125,3 @@ fn abort_on_panic() {
     }));
 }
 
-fn serve(request: Request) -> Outcome {
-    let config = Config::load_to_start(&request)?;
-    log::follow(&config);
-    if config.server.has_huge_pages
-        && let Err(why) = cli::huge_pages::turn_on(config.config_file.as_deref())
-    {
-        tracing::warn!(code = "RK1306", "ringkeeper.hugePages has no effect: {why}");
-    }
-    cli::kerberos::apply(&config).or_code("RK1204")?;
-    Log::detach().map_err(|error| CommandError::new("RK1303", error).about("cannot start the logging thread"))?;
-    if config.config_file.is_none() {
-        let (address, data) = (config.client.client_addr, config.journal.data_dir.display());
-        tracing::info!(
-            "no config file: standalone on {}, data in {data}",
-            address.map_or("no port".to_owned(), |at| at.to_string())
-        );
-    }
-    log::notices(&config.warnings);
-    cli::kerberos::unusable_keys(&config).iter().for_each(|why| tracing::error!(code = "RK1204", "{why}"));
-    let thread_plan = ThreadPlan::new(&check::topology()?, &config)?;
-    check::thread_plan_lines(&thread_plan).into_iter().for_each(|line| tracing::info!("{line}"));
-    // SIGHUP loads `request` again, and `on_taken` then applies the new log level.
-    let source = ringkeeper_server::Source { request, on_taken: log::follow };
-    // If root runs the server on the systemd service's data, return the files to the service's user afterwards.
-    let as_root = RootServer::detect(&config).inspect(|it| tracing::warn!(code = "RK2115", "{}", it.warning()));
-    let outcome = ringkeeper_server::run_server(&config, &thread_plan.executors, source);
-    if let Some(Err(why)) = as_root.map(|it| it.give_files_back()) {
-        tracing::warn!(code = "RK2115", "{why}");
-    }
-    outcome.map(|()| _ = Log::finish("")).map_err(|error| {
-        let is_about_data = matches!(error, ServeError::Lock(_) | ServeError::Boot(_));
-        let advice = is_about_data.then(|| service::ownership_advice(&config)).flatten();
-        CommandError::from(error).after(advice.map(|advice| format!("{advice}. The error was: ")).unwrap_or_default())
-    })
-}
-
-fn check_config(args: &CheckArgs) -> Outcome<ExitCode> {
-    let mut serve = args.serve.clone();
-    if serve.positional.is_empty() {
-        serve.positional.extend(cli::container::own_zoo_cfg().map(|file| file.display().to_string()));
-    }
-    Ok(check::run(args, &serve.request()?, &check::topology()?).into())
-}
-
-fn import(args: &ImportArgs) -> Outcome {
-    let log_dir = args.apache_log_dir.as_deref();
-    let (trust_empty, ignore_digest) = (args.trust_empty, args.ignore_digest);
-    let options = ringkeeper_convert::ImportOptions { trust_empty, ignore_digest, ..Default::default() };
-    let server_files = ServerFiles::of_data(&args.data_dir, args.data_log_dir.as_ref().unwrap_or(&args.data_dir));
-    convert(&args.data_dir, |progress| {
-        let report = ringkeeper_convert::import(
-            &args.apache_dir,
-            log_dir,
-            &args.data_dir,
-            args.data_log_dir.as_deref(),
-            &options,
-            progress,
-        )?;
-        server_files.give_to_server().map_err(ringkeeper_convert::ConvertError::Refused)?;
-        Ok(report)
-    })
-}
-
-fn export(args: &ExportArgs) -> Outcome {
-    let log_dir = args.data_log_dir.as_ref().unwrap_or(&args.data_dir);
-    convert(&args.apache_dir, |progress| {
-        ringkeeper_sys::layout::check_roles(&args.data_dir, log_dir)
-            .map_err(|error| ringkeeper_convert::ConvertError::Refused(error.to_string()))?;
-        let dirs = ringkeeper_server::DataDirs::new(&args.data_dir, log_dir);
-        let options = ringkeeper_convert::ExportOptions { apache_keeps_ttl_znodes: args.extended_types_enabled };
-        let report = ringkeeper_convert::export(&args.data_dir, &dirs, &args.apache_dir, options, progress)?;
-        // The destination may be a container's volume, on which Apache now has the newest data.
-        ringkeeper_convert::blocker::remove(&args.apache_dir.join(ringkeeper_sys::layout::APACHE)).map(|()| report)
-    })
-    .map_err(cli::with_ttl_hint)
-}
-
-fn bench(mut command: BenchCommand) -> Outcome {
-    let removal = |(servers, root)| format!("`ringkeeper shell -s {servers} rm -r {root}`");
-    let removals = Vec::from_iter(command.name_roots().into_iter().map(removal)).join(", then ");
-    let interrupt_message = format!("the znodes of this run stay: {removals} deletes them");
-    with_interrupt_message(&interrupt_message, || ringkeeper_bench::run_command(command)).or_code("RK1401")
-}
-
-/// Runs a conversion, with its progress on standard error and what it did on standard output.
-fn convert(
-    target: &Path,
-    job: impl FnOnce(&mut dyn FnMut(&str)) -> Result<ringkeeper_convert::Report, ringkeeper_convert::ConvertError>,
-) -> Outcome {
-    let interrupt_message = format!(
-        "the source is unchanged, and {} may have an unfinished file `.tmp-*`: run this again",
-        target.display()
-    );
-    let report = with_interrupt_message(&interrupt_message, || job(&mut |line| errln!("{line}")))?;
-    outln!("{report}");
-    Ok(())
-}

@@ -88,13 +88,3 @@ pub(crate) fn follow(config: &Config) {
         filter.reload(Targets::new().with_default(config.log_level)).expect("the log lives as long as the process");
     }
 }
-
-/// Logs the notices and warnings from loading the configuration.
-pub(crate) fn notices(notices: &[ConfigNotice]) {
-    for notice in notices {
-        match notice.level {
-            NoticeLevel::Info => tracing::info!("{notice}"),
-            NoticeLevel::Warning => tracing::warn!(code = "RK1010", "{notice}"),
-        }
-    }
-}

@@ -1,10 +1,21 @@
-//! The commands of the binary other than the server and `bench`: [`shell`] for znodes, [`operate`] for
-//! disks and members.
+//! The commands of the binary. Each has a module here, with its flags and its work.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod access;
 mod admin;
+pub mod adopt;
+pub mod bench;
+pub mod cert;
+pub mod check;
+pub mod container;
+pub mod convert;
+pub mod health;
+pub mod serve;
+pub mod super_user;
+pub mod tune;
+mod huge_pages;
+mod kerberos;
 pub mod backup;
 pub mod end_session;
 pub mod error;
@@ -26,3 +37,14 @@ fn parse_session(text: &str) -> Result<ringkeeper_wire::base::SessionId, &'stati
     let id = ringkeeper_history::json::parse_hex(text).or_else(decimal);
     id.map(ringkeeper_wire::base::SessionId).ok_or("write a session like 0x100000a2b3c0001, or in decimal")
 }
+
+/// A random password or secret: 24 bytes as hexadecimal digits.
+fn new_secret() -> String {
+    ringkeeper_sys::random::secret()[..24].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Seconds since 1970, by this machine's clock.
+fn seconds_now() -> i64 {
+    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64)
+}
+

@@ -1,5 +1,5 @@
 #!/usr/bin/env tests/python
-"""Records what /sys and /proc show on emulated hosts, for the tests in src/cli/tune. It rewrites hosts/.
+"""Records what /sys and /proc show on emulated hosts, for the tests in src/tools/tune. It rewrites hosts/.
 
 A line of a recording is `PATH:LINE OF THE FILE` with a tab behind the colon, or `PATH -> TARGET`.
 """

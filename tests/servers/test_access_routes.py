@@ -90,7 +90,7 @@ def get(member, user, route, **query):
 
 def all_routes(member):
     """The routes are read from the source, so that a new one is tested without being listed here."""
-    source = "".join(it.read_text() for it in (servers.REPOSITORY / "src/console").rglob("*.rs"))
+    source = "".join(it.read_text() for crate in ("http", "console") for it in (servers.REPOSITORY / "src" / crate).rglob("*.rs"))
     routes = re.findall(r'(?:\.route\(|on_every_port\(|admin\(\s*"\w+",)\s*"(/[^"]*)"', source)
     return sorted({*routes, *re.findall('href="(.*?)"', ask(member, None, "/commands")[1].decode())})
 

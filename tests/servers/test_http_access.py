@@ -58,7 +58,7 @@ def key_of(port):
 
 def all_routes(port):
     """Every path that the routers have: the calls that add a route, their table, and the AdminServer's own index."""
-    source = "".join(it.read_text() for it in (servers.REPOSITORY / "src/console").rglob("*.rs"))
+    source = "".join(it.read_text() for crate in ("http", "console") for it in (servers.REPOSITORY / "src" / crate).rglob("*.rs"))
     unread = re.findall(r'\.(?:route|route_service|nest|nest_service|fallback|fallback_service)\(\s*([^\s"][\w.:]*)', source)
     assert sorted(unread) == ["commands::serve", "route.path"], "this test cannot see the path of a route"
     routes = re.findall(r'(?:\.route\(|on_every_port\(|admin\(\s*"\w+",)\s*"(/[^"]*)"', source)

@@ -50,7 +50,7 @@ def test_variables_and_profiles_do_not_make_tune_measure(ensemble, ringkeeper, m
 
 def test_a_server_tells_anybody_each_setting_that_the_advice_depends_on(ensemble):
     server = with_admin_ports(ensemble, 1)[1]
-    sources = "".join(it.read_text() for it in (servers.REPOSITORY / "src/cli/tune").glob("*.rs") if "tests" not in it.name)
+    sources = "".join(it.read_text() for it in (servers.REPOSITORY / "src/tools/tune").glob("*.rs") if "tests" not in it.name)
     constants = dict(re.findall(r'const (\w+): &str = "(.*)";', sources))
     lookup = r'(?:member|server|it|leader)\.(?:setting|setting_is|number)\(([\w."]+)'
     read = {constants.get(it, it.strip('"')) for it in re.findall(lookup, sources)}

@@ -17,7 +17,9 @@ use ringkeeper_sys::errln;
 
 use super::file::{Entry, KEYS, Key, Profile, REQUIRED_KEYS};
 use super::store;
-use crate::cli::{Cli, container, groups};
+use ringkeeper_tools::container;
+
+use crate::cli::{Cli, groups};
 
 const PROFILE_VARIABLE: &str = "RINGKEEPER_PROFILE";
 /// `bench` ignores `RINGKEEPER_PROFILE` and the default profile, so that it never loads a server by accident.

@@ -1,19 +1,47 @@
-//! The commands that read what the access rules have recorded. They ask the admin ports of all members, and open no
-//! session. So they work without a quorum, and cause no refusals of their own.
+//! `access`: the commands for the access file.
+//!
+//! Those that read what the rules have recorded ask the admin ports of all members, and open no session.
+//! So they work without a quorum, and cause no refusals of their own.
 
+mod add_user;
+mod password;
 mod refusals;
 mod suggest;
 
-pub use refusals::{RefusalsArgs, refusals};
+use refusals::{RefusalsArgs, refusals};
 use ringkeeper_client::at_once;
 use ringkeeper_client::{Options};
 use ringkeeper_remote::{ConnectArgs, http};
 use serde::de::DeserializeOwned;
-pub use suggest::{SuggestArgs, suggest};
+use suggest::{SuggestArgs, suggest};
 
 use crate::admin::{AdminAddress, AdminPorts};
-use crate::error::CommandError;
+use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::with_progress;
+
+#[derive(Debug, clap::Args)]
+pub struct AccessArgs {
+    #[command(subcommand)]
+    task: Task,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Task {
+    /// Add a digest user to an access file, or change a user's password.
+    AddUser(add_user::AddUserArgs),
+    /// Show who was refused by the access rules, or would be in report mode or by the candidate rules, on all members.
+    Refusals(Box<RefusalsArgs>),
+    /// Print an access file that keeps the present rules, and allows the requests that the members have recorded.
+    Suggest(Box<SuggestArgs>),
+}
+
+pub fn run(args: &AccessArgs) -> Outcome {
+    match &args.task {
+        Task::AddUser(args) => add_user::run(args).or_code("RK1207"),
+        Task::Refusals(args) => refusals(args),
+        Task::Suggest(args) => suggest(args),
+    }
+}
 
 const NOT_FOUND: &str =
     "its admin port does not answer from here. Add that port to --admin, or run this command on its host";

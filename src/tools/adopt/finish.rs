@@ -14,7 +14,7 @@ use ringkeeper_client::Answer;
 use ringkeeper_config::Config;
 use ringkeeper_sys::layout::HOW_TO_MOVE;
 use ringkeeper_sys::outln;
-use ringkeeper_tools::error::CommandError;
+use crate::error::CommandError;
 use ringkeeper_wire::base::Zxid;
 
 use super::account::Account;

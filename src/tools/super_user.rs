@@ -17,7 +17,7 @@ use ringkeeper_wire::base::saved;
 const KEY: &str = "DigestAuthenticationProvider.superDigest";
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct SuperUserArgs {
+pub struct SuperUserArgs {
     /// The password file; created with a random password if it does not exist.
     pub password_file: PathBuf,
 
@@ -27,7 +27,7 @@ pub(crate) struct SuperUserArgs {
 }
 
 /// Changes no file if any zoo.cfg already has a super user with another password.
-pub(crate) fn run(args: &SuperUserArgs) -> Result<(), String> {
+pub fn run(args: &SuperUserArgs) -> Result<(), String> {
     let file = &args.password_file;
     let is_new = !file.try_exists().map_err(path_error(file))?;
     let password = if is_new { super::new_secret() } else { read_password(file)? };

@@ -9,13 +9,13 @@ use ringkeeper_auth::tls::{Context, PeerKind, Settings};
 use ringkeeper_client::Options;
 use ringkeeper_config::{Config, ConfigError, HttpPort, Request};
 use ringkeeper_sys::{errln, outln};
-use ringkeeper_tools::error::{CommandError, Outcome};
+use crate::error::{CommandError, Outcome};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct HealthArgs {
+pub struct HealthArgs {
     /// The server's zoo.cfg [default: this container's configuration, or the defaults of `serve`].
     pub zoo_cfg: Option<PathBuf>,
 
@@ -29,7 +29,7 @@ pub(crate) struct HealthArgs {
 }
 
 /// Prints the server's state. The error says why the server is not serving.
-pub(crate) fn run(args: &HealthArgs) -> Outcome {
+pub fn run(args: &HealthArgs) -> Outcome {
     let state = wait(args)?;
     outln!("{}", if args.json { json!({ "ok": true, "state": state }).to_string() } else { state });
     Ok(())

@@ -14,7 +14,7 @@ use ringkeeper_client::{Options, open_store, read_password};
 use ringkeeper_sys::outln;
 use serde_json::Value;
 
-use crate::cli::{new_secret, seconds_now};
+use crate::{new_secret, seconds_now};
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const CERTIFICATE_DAYS: u32 = 3650;

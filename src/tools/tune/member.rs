@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringkeeper_tools::status::sample::Sampled;
+use crate::status::sample::Sampled;
 
 use super::metrics::{Interval, Scrape};
 

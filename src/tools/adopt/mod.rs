@@ -50,10 +50,10 @@ use clap::Args;
 pub(crate) use disks::configured as configured_dirs;
 use host::Host;
 use ringkeeper_config::{Machine, jvm};
-use ringkeeper_tools::error::{Explain, Outcome};
+use crate::error::{Explain, Outcome};
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct AdoptArgs {
+pub struct AdoptArgs {
     /// Apache's zoo.cfg, or its directory.
     pub apache: PathBuf,
 
@@ -108,7 +108,7 @@ enum Step {
     Finish,
 }
 
-pub(crate) fn run(args: &AdoptArgs) -> Outcome {
+pub fn run(args: &AdoptArgs) -> Outcome {
     let args = AdoptArgs {
         apache: absolute(&if args.apache.is_dir() { zoo_cfg_in(&args.apache) } else { args.apache.clone() }),
         config_dir: absolute(&args.config_dir),

@@ -13,11 +13,11 @@ use ringkeeper_auth::sasl::User;
 use ringkeeper_client::{Client, Error, Login, Options};
 use ringkeeper_config::Config;
 use ringkeeper_state::access::{AccessMode, Action, Requester};
-use ringkeeper_tools::error::{CommandError, Outcome};
+use crate::error::{CommandError, Outcome};
 use ringkeeper_wire::base::{Acl, ErrorCode, Id, Perms};
 
 use super::write;
-use crate::cli::health::local_address;
+use crate::health::local_address;
 
 const RESTRICTED_PATHS: [&str; 3] = ["/", "/zookeeper", "/zookeeper/quota"];
 

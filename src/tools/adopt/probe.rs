@@ -14,7 +14,7 @@ use ringkeeper_wire::base::{ErrorCode, Zxid};
 use super::installation::client_port;
 use super::process::Process;
 use super::version::Version;
-use crate::cli::health::{client_with_server_stores, local_address};
+use crate::health::{client_with_server_stores, local_address};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a process to appear, and for a member to find a quorum that may not exist.

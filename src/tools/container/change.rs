@@ -10,7 +10,7 @@ use ringkeeper_config::assemble::assemble_all;
 use ringkeeper_config::environment::{Places, Written};
 use ringkeeper_config::{ConfigError, ConfigErrorKind, Machine, Outside, Request, access};
 use ringkeeper_state::tree::auth::DigestAlg;
-use ringkeeper_tools::error::{CommandError, Outcome};
+use crate::error::{CommandError, Outcome};
 
 const ZOO_CFG: &str = "/conf/zoo.cfg";
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use ringkeeper_config::{Config, Machine, Place, jvm};
 use ringkeeper_convert::Holdings;
 use ringkeeper_sys::{out, outln};
-use ringkeeper_tools::error::CommandError;
+use crate::error::CommandError;
 use ringkeeper_wire::base::PeerAddress;
 
 use super::flags::is_setting;
@@ -18,8 +18,8 @@ use super::record::{Phase, Record};
 use super::units::{self, ApacheUnit};
 use super::version::{self, HOST_VERIFICATION_KEY, Version};
 use super::{AdoptArgs, Outcome, claims, disks, quoted};
-use crate::cli::check::{self, Findings};
-use crate::cli::health::local_address;
+use crate::check::{self, Findings};
+use crate::health::local_address;
 
 const NOT_CHECKED: &str = "No running Apache was found. So its flags, user, limits and unit could not be checked, nor whether it\n\
     requires a login. Only zoo.cfg, java.env and zookeeper-env.sh are used. If you can, start Apache and repeat this as root.";
@@ -42,7 +42,7 @@ pub(super) fn print(args: &AdoptArgs) -> Outcome {
     let apache = Installation::find(&args.apache, last_seen.filter(|it| is_same_file(&it.zoo_cfg, &args.apache)));
     let apache = apache.map_err(|why| record.explain_missing_apache(why))?;
     let args = &disks::choose(args, &apache, &record);
-    crate::cli::kerberos::apply(&apache.config)?;
+    crate::kerberos::apply(&apache.config)?;
     let mut found = Findings::of(&apache.config, &check::topology()?);
     found.errors.append(&mut found.login_errors);
     let obstacles =

@@ -8,7 +8,7 @@ use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_convert::{ImportOptions, rehearse_import};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_sys::{errln, outln};
-use ringkeeper_tools::error::CommandError;
+use crate::error::CommandError;
 
 use super::host::Host;
 use super::{Outcome, at};
@@ -31,7 +31,7 @@ pub(super) fn run_trial_import(host: &Host, config: &Config, check_config_output
     let tree = read(host);
     let _ = fs::write(OOM_SCORE, old_oom_score);
     let tree = tree?;
-    let threads = ThreadPlan::new(&crate::cli::check::topology()?, config);
+    let threads = ThreadPlan::new(&crate::check::topology()?, config);
     let shards = threads.map_or(1, |it| it.executors.cores.iter().filter(|core| core.shard.is_some()).count());
     // `weight(n)` estimates the bytes of all znodes plus n indexes of them. A server has one index for replication, and
     // one for each shard.

@@ -9,7 +9,7 @@ use ringkeeper_config::{Config, CpuSet};
 use super::host::{Device, Host, IrqList};
 use super::lasting;
 use super::lines::{replication_cpu, shard_cpus};
-use crate::cli::huge_pages::THP_MODE_FILE;
+use crate::huge_pages::THP_MODE_FILE;
 
 const BACKLOG_MIN: u64 = 4096;
 const DESCRIPTORS_MIN: u64 = 65_536;

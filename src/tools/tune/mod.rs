@@ -36,12 +36,12 @@ use fragment::Fragment;
 use host::{Host, Root};
 use ringkeeper_config::{Config, ConfigError, Place, Request, Setting, access};
 use ringkeeper_sys::out;
-use ringkeeper_tools::error::Outcome;
-use ringkeeper_tools::status::sample::{SampleArgs, sample};
+use crate::error::Outcome;
+use crate::status::sample::{SampleArgs, sample};
 
 #[derive(Clone, Debug, Args)]
 #[command(mut_arg("connect_timeout", |arg| arg.default_value("3s").help("How long a member has to answer")))]
-pub(crate) struct TuneArgs {
+pub struct TuneArgs {
     /// The server's zoo.cfg, used to find the journal's disk [default: the disk of the current directory].
     pub zoo_cfg: Option<PathBuf>,
 
@@ -63,7 +63,7 @@ pub(crate) struct TuneArgs {
 }
 
 impl TuneArgs {
-    pub(crate) fn config(&self) -> Result<Config, ConfigError> {
+    pub fn config(&self) -> Result<Config, ConfigError> {
         let mut request = self.zoo_cfg.as_ref().map_or_else(Request::without_file, Request::file);
         // The access files do not matter here, and often only the server's user can read them.
         request
@@ -74,7 +74,7 @@ impl TuneArgs {
 }
 
 /// Prints the report. If a part cannot be measured, fails after printing the rest.
-pub(crate) fn run(args: &TuneArgs, config: &Config) -> Outcome {
+pub fn run(args: &TuneArgs, config: &Config) -> Outcome {
     // The servers come first, because timing the disk delays their syncs.
     let measured = if args.measure { advise_ensemble(args) } else { Ok(()) };
     let examines_host = !args.measure || args.zoo_cfg.is_some() || args.interface.is_some();
@@ -98,7 +98,7 @@ fn advise_host(args: &TuneArgs, config: &Config) -> Outcome {
     host.snapshots_share_journal_disk =
         nearest_existing_dir(&config.journal.data_dir).is_ok_and(|(_, disk)| host.share_a_disk([&disk, &journal_disk]));
     host.zoo_cfg = args.zoo_cfg.as_ref().and_then(|file| std::path::absolute(file).ok());
-    host.unit = args.zoo_cfg.as_deref().map(ringkeeper_tools::service::unit_properties).unwrap_or_default();
+    host.unit = args.zoo_cfg.as_deref().map(crate::service::unit_properties).unwrap_or_default();
     let latency = sync::measure(&folder);
     let mut text = report(&host, config, latency.as_ref().ok())?;
     if !args.measure {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringkeeper_tools::status::sample::Sampled;
+use crate::status::sample::Sampled;
 
 use super::diagnosis::{Cause, EARLY_COMMIT_KEY, diagnose};
 use super::member::{Executor, Member, Role, Writes};

@@ -7,8 +7,8 @@ use std::path::Path;
 use ringkeeper_config::environment::Written;
 use ringkeeper_config::{properties, rewrite, value_in};
 use ringkeeper_sys::outln;
-use ringkeeper_tools::error::Outcome;
-use ringkeeper_tools::operate::{self, DetachArgs};
+use crate::error::Outcome;
+use crate::operate::{self, DetachArgs};
 use ringkeeper_zab::Member;
 
 use super::layout::Layout;
@@ -48,7 +48,7 @@ fn members(file: &[u8]) -> Vec<Member> {
 
 /// `ringkeeper detach`, which removes the record of which ensemble the data belongs to. On a copied volume, it also
 /// drops the stored member list and `zoo.cfg.key`, a secret that the original members share.
-pub(crate) fn detach(args: &DetachArgs) -> Outcome {
+pub fn detach(args: &DetachArgs) -> Outcome {
     // A file error has exit code 3 only when the container starts.
     detach_and_rewrite(args).map_err(|error| error.with_exit_code(1))
 }

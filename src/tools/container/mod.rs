@@ -42,12 +42,12 @@ use ringkeeper_convert::{ConvertError, ExportOptions, Holdings, ImportOptions, T
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_sys::layout::check_roles;
-use ringkeeper_tools::error::{CommandError, Explain, Form, Outcome};
+use crate::error::{CommandError, Explain, Form, Outcome};
 use ringkeeper_wire::base::saved;
 use volumes::{Lifetime, Volumes};
 
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ContainerArgs {
+pub struct ContainerArgs {
     #[command(subcommand)]
     task: Option<Task>,
 }
@@ -80,7 +80,7 @@ enum Task {
     },
 }
 
-pub(crate) fn run(args: &ContainerArgs, serve: fn(Request) -> Outcome) -> Outcome {
+pub fn run(args: &ContainerArgs, serve: fn(Request) -> Outcome) -> Outcome {
     match &args.task {
         None => serve(prepare()?),
         Some(Task::GiveBack { extended_types_enabled }) => {
@@ -224,7 +224,7 @@ fn check_volumes(data: &Path, journal: &Path) -> Result<(), ConvertError> {
 }
 
 /// The configuration that the server in this container has loaded; `None` if there is none.
-pub(crate) fn request() -> Result<Option<Request>, ConfigError> {
+pub fn request() -> Result<Option<Request>, ConfigError> {
     let variables = &mut environment();
     let zoo_cfg =
         Layout::find(variables)?.ok().map(|layout| layout.zoo_cfg()).filter(|file| file.try_exists().unwrap_or(true));

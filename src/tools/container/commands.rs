@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use ringkeeper_config::Config;
 
 use super::layout::Layout;
-use crate::cli::health::local_address;
+use crate::health::local_address;
 
 /// This container's zoo.cfg. `None` outside a container, because a host may use the same paths for another purpose.
-pub(crate) fn own_zoo_cfg() -> Option<PathBuf> {
+pub fn own_zoo_cfg() -> Option<PathBuf> {
     let is_container = env::var_os("KUBERNETES_SERVICE_HOST").is_some()
         || ["/.dockerenv", "/run/.containerenv"].iter().any(|it| Path::new(it).exists());
     let layout = is_container.then(|| Layout::find(&mut super::environment()))?.ok()?.ok()?;
@@ -17,7 +17,7 @@ pub(crate) fn own_zoo_cfg() -> Option<PathBuf> {
 }
 
 /// The options for connecting to this container's server. Each key is the name of a flag, such as `server`.
-pub(crate) fn connection() -> Vec<(&'static str, String)> {
+pub fn connection() -> Vec<(&'static str, String)> {
     let config = own_zoo_cfg().and_then(|_| Config::inspect(&super::request().ok()??).ok());
     config.map_or_else(Vec::new, |config| [ports(&config), login(&config)].concat())
 }

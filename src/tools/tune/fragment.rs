@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use ringkeeper_tools::status::sample::printable;
+use crate::status::sample::printable;
 
 #[derive(Default)]
 pub(super) struct Fragment(String);

@@ -9,7 +9,7 @@ use ringkeeper_config::keys::{self, Origin};
 use ringkeeper_config::{
     Config, Machine, Outside, Place, Request, Role, Setting, assemble, properties, replace_settings, value_in,
 };
-use ringkeeper_tools::error::{CommandError, Outcome};
+use crate::error::{CommandError, Outcome};
 
 use super::flags::{Flags, absolute_file};
 use super::probe::Probe;

@@ -12,7 +12,7 @@ use ringkeeper_config::{Config, Request};
 use ringkeeper_convert::blocker;
 use ringkeeper_convert::running::{self, Running};
 use ringkeeper_sys::{errln, outln};
-use ringkeeper_tools::error::CommandError;
+use crate::error::CommandError;
 use ringkeeper_wire::base::Zxid;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -24,7 +24,7 @@ use super::record::Phase;
 use super::units::{self, ApacheUnit, RINGKEEPER_UNIT, RINGKEEPER_USER, systemctl};
 use super::version::HOST_VERIFICATION_KEY;
 use super::{Outcome, at, disks, plan, rehearsal};
-use crate::cli::check::{Findings, topology};
+use crate::check::{Findings, topology};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use ringkeeper_convert::{ExportOptions, Holdings, Volume};
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::{errln, outln};
-use ringkeeper_tools::error::{CommandError, Outcome};
+use crate::error::{CommandError, Outcome};
 
 use super::layout::Layout;
-use crate::cli::adopt::configured_dirs;
+use crate::adopt::configured_dirs;
 
 /// `dataDir` and `dataLogDir`.
 fn data_dirs(layout: &Layout) -> Outcome<[PathBuf; 2]> {
@@ -37,7 +37,7 @@ pub(super) fn run(options: ExportOptions) -> Outcome {
         (layout.apache_log_dir().unwrap_or(journal_dir), &DataDirs::new(data_dir, journal_dir));
     let volume = Volume { data_dir, journal_dir, apache_log_dir, media };
     let report = ringkeeper_convert::give_back(&volume, options, &mut |line| errln!("{line}"))
-        .map_err(|error| crate::cli::with_ttl_hint(error.into()))?;
+        .map_err(|error| crate::convert::with_ttl_hint(error.into()))?;
     if let Some(report) = report {
         outln!("{report}");
     }

@@ -17,14 +17,47 @@ use ringkeeper_server::{DataDirs, IoBackend, check_directories};
 use ringkeeper_state::journal::PROGRESS_FILE;
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_sys::{errln, gssapi, outln, output};
-use ringkeeper_tools::error::{CommandError, Form, Outcome};
+use crate::error::{CommandError, Form, Outcome};
 use rustix::fs::Access;
 
-use super::args::CheckArgs;
+use ringkeeper_wire::base::{Acl, Perms};
+
 use super::kerberos;
+use crate::error::Outcome;
+use crate::serve::ServeArgs;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    pub serve: ServeArgs,
+
+    /// Treat warnings as errors (exit code 2).
+    #[arg(long)]
+    pub strict: bool,
+
+    /// Also list settings that have their default value; always on when the output is piped.
+    #[arg(long)]
+    pub all: bool,
+
+    /// With Kerberos between members, also fetch a ticket for another member from the KDC; waits up to 15 s.
+    #[arg(long)]
+    pub kdc: bool,
+
+    /// Only print the user name that this Kerberos principal gets; may be repeated.
+    #[arg(long, value_name = "PRINCIPAL", conflicts_with_all = ["strict", "all", "kdc"])]
+    pub principal: Vec<String>,
+}
+
+pub fn check_config(args: &CheckArgs) -> Outcome<std::process::ExitCode> {
+    let mut serve = args.serve.clone();
+    if serve.positional.is_empty() {
+        serve.positional.extend(crate::container::own_zoo_cfg().map(|file| file.display().to_string()));
+    }
+    Ok(run(args, &serve.request()?, &topology()?).into())
+}
 
 /// The CPUs that this process may use.
-pub(crate) fn topology() -> Outcome<Topology> {
+pub fn topology() -> Outcome<Topology> {
     let unknown = |error| {
         CommandError::new("RK1301", format!("cannot read the CPU affinity of this process: {error}"))
             .hint("allow sched_getaffinity")
@@ -69,7 +102,7 @@ impl Findings {
         }
         findings.check_stores_and_logins(config);
         findings.check_listen_addresses(config);
-        findings.facts.extend(super::access::rule_lines(config));
+        findings.facts.extend(rule_lines(config));
         findings.facts.extend(without_admin_port(config));
         findings.warnings.extend(config.out_of_reach().map(|warning| format!("{warning} [RK3008]")));
         findings
@@ -203,7 +236,7 @@ const CANNOT_WRITE: &str = "this user cannot write to";
 
 pub(crate) fn without_admin_port(config: &Config) -> Option<String> {
     let cost = "`undo`, `history`, `backup` and the console cannot reach this server";
-    config.http.admin.is_none().then(|| format!("{cost}. {}", ringkeeper_tools::OPEN_ADMIN_PORT))
+    config.http.admin.is_none().then(|| format!("{cost}. {}", crate::OPEN_ADMIN_PORT))
 }
 
 /// Checks this member's certificate against its own trust store. Only a warning: other members may have other stores.
@@ -223,7 +256,7 @@ fn rejected_by_members(tls_context: &Context, config: &Config) -> Option<String>
 
 /// Prints the report, and returns the exit code. `errors` are invalid settings, and end the report early.
 /// `config.refusals` also keep a server from starting, but leave the configuration usable for the other checks.
-pub(crate) fn run(args: &CheckArgs, request: &Request, topology: &Topology) -> u8 {
+pub fn run(args: &CheckArgs, request: &Request, topology: &Topology) -> u8 {
     let machine = FilesRead::default();
     let (mut config, mut errors) = assemble_all(request, &machine);
     let kerberos_result =
@@ -372,3 +405,23 @@ pub(crate) fn thread_plan_lines(thread_plan: &ThreadPlan) -> Vec<String> {
         .map(|it| format!("journal on CPUs {}, background threads on CPUs {}", it.journal, it.background));
     thread_plan.executors.cores.iter().enumerate().map(describe).chain(helpers).collect()
 }
+
+/// The rules for `check-config`, without hashes.
+fn rule_lines(config: &Config) -> Vec<String> {
+    let entry = |Acl { perms, id }: &Acl| {
+        let name = id.id.split_once(':').filter(|_| id.scheme == "digest").map_or(&*id.id, |(user, _)| user);
+        format!("{}:{name}:{}", id.scheme, Perms::letters(*perms))
+    };
+    let server = &config.server;
+    let mut lines =
+        Vec::from_iter(server.access_rules.as_ref().map(|_| format!("access mode: {}", server.access_mode.name())));
+    for (file, rules) in [("access", &server.access_rules), ("candidate", &server.candidate_rules)] {
+        let Some(rules) = rules else { continue };
+        lines.extend(rules.users().map(|users| format!("{file} users: {:?}", Vec::from_iter(users.keys()))));
+        for (path, entries) in rules.subtrees() {
+            lines.push(format!("{file} rule: {path:?} = {:?}", Vec::from_iter(entries.iter().map(entry))));
+        }
+    }
+    lines
+}
+

@@ -7,7 +7,7 @@ use std::io::{BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use ringkeeper_tools::error::CommandError;
+use crate::error::CommandError;
 use serde::{Deserialize, Serialize};
 
 use super::at;

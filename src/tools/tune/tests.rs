@@ -15,7 +15,7 @@ struct Recorded(tempfile::TempDir, Vec<usize>);
 impl Recorded {
     fn new(name: &str, affinity: Range<usize>) -> Recorded {
         let host = Recorded(tempfile::tempdir().unwrap(), affinity.collect());
-        let file = format!("{}/tests/kernels/hosts/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+        let file = format!("{}/../../tests/kernels/hosts/{name}.txt", env!("CARGO_MANIFEST_DIR"));
         for line in fs::read_to_string(file).unwrap().lines() {
             if let Some((file, text)) = line.split_once(":\t") {
                 writeln!(File::options().create(true).append(true).open(host.path(file)).unwrap(), "{text}").unwrap();
@@ -198,7 +198,7 @@ fn the_host_changes_are_files_that_the_system_accepts() {
         .with("/sys/devices/system/cpu/cpu20/cpufreq/scaling_governor", "powersave")
         .with("/sys/block/vda/queue/rotational", "0")
         .with("/sys/block/vda/queue/scheduler", "none [bfq]")
-        .with(crate::cli::huge_pages::THP_MODE_FILE, "[always] never")
+        .with(crate::huge_pages::THP_MODE_FILE, "[always] never")
         .with("/proc/swaps", "Filename\n/swap\n");
     let (advice, root) = (host.advice(""), host.0.path().display());
     // These commands would change the real host.
@@ -288,6 +288,6 @@ fn a_change_is_named_only_while_the_host_needs_it() {
 
 #[test]
 fn huge_pages_are_turned_on_in_the_kernel_only_if_they_are_wanted() {
-    let host = Recorded::new("laptop", 0..8).with(crate::cli::huge_pages::THP_MODE_FILE, "madvise [never]");
+    let host = Recorded::new("laptop", 0..8).with(crate::huge_pages::THP_MODE_FILE, "madvise [never]");
     assert_eq!(["", "ringkeeper.hugePages=true"].map(|lines| host.advice(lines).contains("- madvise")), [false, true]);
 }

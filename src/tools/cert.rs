@@ -8,10 +8,27 @@ use std::path::{Path, PathBuf};
 
 use ringkeeper_auth::tls::{Authority, Holder};
 use ringkeeper_sys::errln;
-use ringkeeper_tools::service::give_secrets;
+use crate::service::give_secrets;
 use ringkeeper_wire::base::saved;
 
-use super::args::CertArgs;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct CertArgs {
+    /// Output directory. An existing CA in it signs the new certificates; no file is overwritten.
+    pub folder: PathBuf,
+
+    /// One server: every host name and address that clients and members use for it, separated by commas.
+    #[arg(value_name = "HOST[,HOST]")]
+    pub hosts: Vec<String>,
+
+    /// Create a client certificate with this name; may be repeated.
+    #[arg(long, value_name = "NAME")]
+    pub client: Vec<String>,
+
+    /// Validity of the server and client certificates, in days or with a unit: 90, 90d, 52w.
+    #[arg(long, default_value_t = 730, value_parser = ringkeeper_remote::time_flags::days)]
+    pub days: u32,
+}
 
 /// The file with the secret from which session passwords are derived.
 const SESSION_SECRET_FILE: &str = "session-secret";
@@ -23,7 +40,7 @@ const PRIVATE_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
 
 /// Creates the missing files, and returns the settings for servers and clients.
-pub(crate) fn make(args: &CertArgs) -> Result<String, String> {
+pub fn make(args: &CertArgs) -> Result<String, String> {
     let now = super::seconds_now();
     let folder = std::path::absolute(&args.folder).unwrap_or_else(|_| args.folder.clone());
     let servers: Vec<Vec<String>> =

@@ -17,7 +17,7 @@ use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 const ALGORITHM_KEY: &str = "DigestAuthenticationProvider.digestAlg";
 
 #[derive(Debug, Args)]
-pub(crate) struct AddUserArgs {
+pub struct AddUserArgs {
     /// The access file; created with mode 600 if it does not exist.
     file: PathBuf,
 
@@ -33,7 +33,7 @@ pub(crate) struct AddUserArgs {
     config: Option<PathBuf>,
 }
 
-pub(crate) fn run(args: &AddUserArgs) -> Result<(), String> {
+pub fn run(args: &AddUserArgs) -> Result<(), String> {
     let (name, file_name) = (&args.name, args.file.display());
     check_user_name(name).map_err(|remedy| format!("the user's name is invalid; {remedy}"))?;
     let algorithm = args.config.as_deref().map(algorithm_of).transpose()?.unwrap_or_default();
@@ -64,7 +64,7 @@ pub(crate) fn run(args: &AddUserArgs) -> Result<(), String> {
     draft.finish_with(edited.text.as_bytes()).map_err(with_path)?;
     // If root created the file, give it to the service's user, or print advice on how to make it readable.
     if old_contents.is_none()
-        && let Some(advice) = ringkeeper_tools::service::give_secrets(&[target])
+        && let Some(advice) = crate::service::give_secrets(&[target])
     {
         errln!("{advice}");
     }
