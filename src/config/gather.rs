@@ -181,7 +181,7 @@ fn note_lines_that_apache_ignores(draft: &mut Draft, gathered: &Gathered, withou
         let mut text = format!("{name} takes effect here, but Apache ignores this line and reads only -D{name}");
         if name == "jute.maxbuffer" {
             let bytes = [apache_value, key.default].into_iter().find_map(|it| value::decode_long(it)?.try_into().ok());
-            draft.config.server.apache_max_buffer_bytes = bytes;
+            draft.config.client.apache_max_buffer_bytes = bytes;
             text += ". While a member runs Apache, writes above Apache's limit are refused";
         }
         draft.notice(NoticeLevel::Info, &line.place, text);

@@ -15,7 +15,7 @@ fn age_ms(text: &str) -> Option<u64> {
 
 pub(super) fn hours(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let remedy = "write hours, or a number with s, m, h or d; 0 switches the history off";
-    draft.config.server.history.age_ms =
+    draft.config.history.age_ms =
         age_ms(&setting.value).ok_or_else(|| setting.wrong("is not a length of time", remedy))?;
     Ok(())
 }
@@ -30,7 +30,7 @@ pub(super) fn forget(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     for (path, why) in paths.clone().filter_map(|path| Some((path, path_warning(path)?))) {
         draft.warn(&setting.place, format!("{} has {path:?}: {why}", setting.key));
     }
-    draft.config.server.history.forgotten = paths.map(str::to_owned).collect();
+    draft.config.history.forgotten = paths.map(str::to_owned).collect();
     Ok(())
 }
 

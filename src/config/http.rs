@@ -1,6 +1,7 @@
 //! Parses `admin.*` and `metricsProvider.*` into the HTTP ports. Parity sections 8 and 9 describe Apache's behaviour.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::num::NonZeroU64;
 
 use ringkeeper_auth::tls::{self, ClientAuth, PeerKind};
 
@@ -33,6 +34,8 @@ pub struct HttpConfig {
     pub counters_end_with_total: bool,
     /// The families `process_*` are exported.
     pub exports_process: bool,
+    /// `None`: no limit.
+    pub backup_bytes_per_second: Option<NonZeroU64>,
 }
 
 impl Default for HttpConfig {
@@ -49,6 +52,7 @@ impl Default for HttpConfig {
             open_to_world: false,
             counters_end_with_total: false,
             exports_process: true,
+            backup_bytes_per_second: NonZeroU64::new(50 << 20),
         }
     }
 }

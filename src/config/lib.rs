@@ -16,7 +16,7 @@
 //! ensemble.rs          the server.N, group and weight lines
 //! access/              the access file
 //! assemble.rs, membership.rs, ports.rs       values and checks that depend on several keys
-//! model.rs, quorum.rs, server.rs             the resulting structs
+//! model.rs, quorum.rs, http.rs               the resulting structs
 //! live.rs              reloads on SIGHUP
 //! rewrite.rs           rewrites zoo.cfg after a reconfig
 //! memory.rs            defaults that depend on the available memory
@@ -61,7 +61,6 @@ mod remarks;
 pub mod rewrite;
 mod script;
 mod secure;
-mod server;
 pub mod thread_plan;
 pub mod topology;
 mod value;
@@ -79,7 +78,7 @@ pub use http::{HttpConfig, HttpPort};
 pub use live::{LIVE_KEYS, Reloaded};
 pub use load::Machine;
 pub use login::LoginSection;
-pub use model::{
+pub use model::{AccessConfig, 
     AuditConfig, AuthConfig, ClientConfig, ConnectionThrottleConfig, CoresConfig, EnginePreference, JournalConfig,
     RequestThrottleConfig, SecureConfig, ZnodeConfig,
 };
@@ -87,7 +86,6 @@ pub use placement::{Core, Placement, placement};
 pub use properties::{replace_settings, value_in};
 pub use quorum::QuorumConfig;
 use ringkeeper_auth::tls;
-use server::ServerConfig;
 
 /// The whole configuration of a server. Plain data; made by [`Config::load`] or [`Config::default_for_dev`].
 #[derive(Clone, Debug, PartialEq)]
@@ -109,7 +107,9 @@ pub struct Config {
     pub http: HttpConfig,
     pub console: ConsoleConfig,
     pub cores: CoresConfig,
-    pub server: ServerConfig,
+    pub access: AccessConfig,
+    /// Limits the past changes that `ringkeeper history` and `undo` can read.
+    pub history: ringkeeper_history::Bounds,
     /// Knobs of replication; a standalone server does not use them.
     pub quorum: QuorumConfig,
     /// The member list. `None` for a standalone server.
@@ -196,7 +196,8 @@ impl Config {
             http: HttpConfig::default(),
             console: ConsoleConfig::default(),
             cores: CoresConfig::default(),
-            server: ServerConfig::default(),
+            access: AccessConfig::default(),
+            history: ringkeeper_history::Bounds { age_ms: 24 * 3_600_000, bytes: 1024 << 20, forgotten: Vec::new() },
             quorum: QuorumConfig::default(),
             ensemble: None,
             log_level: tracing::Level::INFO,

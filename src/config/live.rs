@@ -171,8 +171,8 @@ impl Config {
         config.journal.snap_retain_count = journal.snap_retain_count;
         config.journal.purge_interval_ms = journal.purge_interval_ms;
         config.journal.purge_when_full = journal.purge_when_full;
-        config.server.history = server.history;
-        config.server.access_mode = server.access_mode;
+        config.history = history;
+        config.access.mode = access.mode;
         config
     }
 }

@@ -111,8 +111,8 @@ pub(super) fn super_password(draft: &mut Draft, password: &str) {
 }
 
 pub(super) fn name_rules(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.config.server.name_rules = NameRules::parse(&setting.value);
-    if let Err(why) = draft.config.server.name_rules.clone() {
+    draft.config.auth.name_rules = NameRules::parse(&setting.value);
+    if let Err(why) = draft.config.auth.name_rules.clone() {
         let remedy = "rewrite that rule; `ringkeeper help kerberos` lists what is supported";
         let error = setting.wrong(format!("cannot be honoured: {why}"), remedy);
         draft.login.kerberos_refusals.push(ConfigError { kind: ConfigErrorKind::Unsupported, ..error });
@@ -138,7 +138,7 @@ pub(super) fn kdcs(draft: &mut Draft, setting: &Setting) -> ConfigResult {
 fn resolve_realm(draft: &mut Draft, keys: &LoginKeys) {
     match (&keys.realm, &keys.kdcs) {
         (Some(realm), Some(kdcs)) => {
-            draft.config.server.kerberos_realm = Some((realm.value.clone(), kdcs.value.clone()))
+            draft.config.auth.kerberos_realm = Some((realm.value.clone(), kdcs.value.clone()))
         }
         (Some(only_one), None) | (None, Some(only_one)) => {
             let text = format!(

@@ -6,12 +6,14 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use ringkeeper_auth::sasl::Principals;
+use ringkeeper_auth::sasl::{NameRules, Principals};
+use ringkeeper_state::access::{AccessMode, AccessRules};
 use ringkeeper_auth::tls;
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::DigestAlg;
-use ringkeeper_state::words::Whitelist;
+use ringkeeper_state::words::{KeeperFlags, Whitelist};
 use ringkeeper_wire::base::Allowance;
 use ringkeeper_wire::base::{ErrorCode, limits};
 
@@ -63,6 +65,19 @@ pub struct ClientConfig {
     /// The limit of the server's memory that clients may hold.
     pub allowance: Allowance,
     pub secure: SecureConfig,
+    /// Apache ignores `jute.maxbuffer` in zoo.cfg. If such a line changes the limit, this is the limit that an Apache
+    /// member with the same files would have.
+    pub apache_max_buffer_bytes: Option<u32>,
+    /// The maximum number of pending TLS handshakes of clients.
+    pub handshake_limit: Option<usize>,
+    /// While the server is not serving, close TLS connections before their handshake.
+    pub drops_handshakes_early: bool,
+    /// Whether every read sees all writes that were committed before it.
+    pub has_linearizable_reads: bool,
+    /// The ClickHouse Keeper features that the server does not announce.
+    pub withheld_keeper_flags: KeeperFlags,
+    /// How long the server keeps serving after SIGTERM.
+    pub stop_delay_ms: i64,
 }
 
 /// Where clients speak TLS, and with which keys.
@@ -116,6 +131,12 @@ impl Default for ClientConfig {
             four_letter_words: Whitelist::parse(None, false),
             allowance: Allowance::default(),
             secure: SecureConfig::default(),
+            apache_max_buffer_bytes: None,
+            handshake_limit: None,
+            drops_handshakes_early: false,
+            has_linearizable_reads: false,
+            withheld_keeper_flags: KeeperFlags::default(),
+            stop_delay_ms: 0,
         }
     }
 }
@@ -172,7 +193,7 @@ pub struct RequestThrottleConfig {
 }
 
 /// Access control: ACL switches, the digest scheme, forced authentication, quotas.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct AuthConfig {
     /// Every ACL check passes.
     pub skip_acl: bool,
@@ -213,6 +234,11 @@ pub struct AuthConfig {
     pub enable_eager_acl_check: bool,
     /// Hard quota limits refuse writes.
     pub enforce_quota: bool,
+    /// The rules that map Kerberos principals to user names. An error stops the start only if clients log in by
+    /// Kerberos.
+    pub name_rules: Result<NameRules, String>,
+    /// The default realm and its KDCs, if they override those of `krb5.conf`.
+    pub kerberos_realm: Option<(String, String)>,
 }
 
 impl Default for AuthConfig {
@@ -237,8 +263,25 @@ impl Default for AuthConfig {
             enforce_auth_schemes: Vec::new(),
             enable_eager_acl_check: false,
             enforce_quota: false,
+            name_rules: Ok(NameRules::default()),
+            kerberos_realm: None,
         }
     }
+}
+
+/// The access file, which has digest users and permissions for subtrees.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AccessConfig {
+    pub file: Option<PathBuf>,
+    /// The parsed contents of `file`.
+    pub rules: Option<Arc<AccessRules>>,
+    /// Whether `file` has `[subtrees]`, even an empty one.
+    pub(crate) has_subtrees_table: bool,
+    /// Whether violations of the rules are refused or only reported.
+    pub mode: AccessMode,
+    /// A second access file, which is only reported on.
+    pub candidate_file: Option<PathBuf>,
+    pub candidate_rules: Option<Arc<AccessRules>>,
 }
 
 /// Container and TTL znodes, and the limits of the tree.
@@ -392,6 +435,10 @@ pub struct CoresConfig {
     /// An idle executor looks for work this long before it sleeps; only on a CPU it has to itself (`Core::may_spin`).
     pub spin_before_park_us: u32,
     pub engine: EnginePreference,
+    /// The CPUs of the thread that writes the transaction log; `None` = chosen automatically.
+    pub journal_cpus: Option<CpuSet>,
+    pub background_cpus: Option<CpuSet>,
+    pub has_huge_pages: bool,
 }
 
 /// The I/O backend for client sockets.
@@ -414,6 +461,9 @@ impl Default for CoresConfig {
             pin: true,
             spin_before_park_us: 0,
             engine: EnginePreference::Auto,
+            journal_cpus: None,
+            background_cpus: None,
+            has_huge_pages: false,
         }
     }
 }

@@ -80,7 +80,7 @@ fn directory(draft: &mut Draft, setting: &Setting) -> Result<PathBuf, ConfigErro
 }
 
 pub(super) fn keeper_flags(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.config.server.withheld_keeper_flags = KeeperFlags::parse(&setting.value).ok_or_else(|| {
+    draft.config.client.withheld_keeper_flags = KeeperFlags::parse(&setting.value).ok_or_else(|| {
         let names = Vec::from_iter(KeeperFlags::default().each().map(|(name, _)| name)).join(", ");
         setting.wrong("is not a list of Keeper's feature flags", format!("write all, or some of {names}"))
     })?;
@@ -215,7 +215,7 @@ pub(super) fn digest_alg(draft: &mut Draft, setting: &Setting) -> ConfigResult {
 }
 
 pub(super) fn access_mode(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.config.server.access_mode = match &*setting.value.to_ascii_lowercase() {
+    draft.config.access.mode = match &*setting.value.to_ascii_lowercase() {
         "enforce" => AccessMode::Enforce,
         "report" => AccessMode::Report,
         _ => return Err(setting.wrong("is not a mode", "write enforce or report")),
@@ -305,12 +305,12 @@ pub(super) fn shard_cpus(draft: &mut Draft, setting: &Setting) -> ConfigResult {
 }
 
 pub(super) fn journal_cpus(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.config.server.journal_cpus = Some(cpus(setting)?);
+    draft.config.cores.journal_cpus = Some(cpus(setting)?);
     Ok(())
 }
 
 pub(super) fn background_cpus(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.config.server.background_cpus = Some(cpus(setting)?);
+    draft.config.cores.background_cpus = Some(cpus(setting)?);
     Ok(())
 }
 

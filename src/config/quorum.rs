@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use ringkeeper_auth::sasl::GuardSettings;
 use ringkeeper_auth::tls;
+use ringkeeper_wire::base::limits;
 
 use super::ensemble::Role;
 
@@ -78,6 +79,14 @@ pub struct QuorumConfig {
     /// SASL authentication between members; `None` = off.
     pub guard: Option<GuardSettings>,
     pub secure: SecureQuorumConfig,
+    /// How long a member keeps client connections open during an election.
+    pub election_hold_ms: u64,
+    /// How long the leader may be silent before this member asks for an election.
+    pub leader_timeout_ms: u64,
+    /// Leadership moves to the voter with the highest priority.
+    pub leader_priority: u8,
+    /// With three voters, a follower may answer a write once it is on its own disk and the leader's.
+    pub commits_early: bool,
 }
 
 /// The TLS settings of all ports between members (TL-60, TL-61).
@@ -159,6 +168,10 @@ impl Default for QuorumConfig {
             follower_nodelay: true,
             guard: None,
             secure: SecureQuorumConfig::default(),
+            election_hold_ms: limits::ELECTION_HOLD_MS,
+            leader_timeout_ms: limits::LEADER_TIMEOUT_MS,
+            leader_priority: 0,
+            commits_early: false,
         }
     }
 }

@@ -47,7 +47,7 @@ impl ThreadPlan {
 /// Isolated CPUs may be reserved for another program. They count only if a setting names them, or there are no others.
 pub fn usable(topology: &Topology, config: &Config) -> Topology {
     let sets =
-        [config.server.journal_cpus.clone(), config.server.background_cpus.clone(), config.cores.shard_cpus.clone()];
+        [config.cores.journal_cpus.clone(), config.cores.background_cpus.clone(), config.cores.shard_cpus.clone()];
     let is_named = |cpu| config.cores.replication_cpu == Some(cpu) || sets.iter().flatten().any(|it| it.contains(cpu));
     let mut usable = topology.clone();
     if topology.cpus.iter().any(|cpu| !cpu.is_isolated) {
@@ -64,7 +64,7 @@ pub fn names_cpus(config: &Config) -> bool {
 }
 
 fn named_for_helpers(config: &Config) -> [Option<&CpuSet>; 2] {
-    [config.server.journal_cpus.as_ref(), config.server.background_cpus.as_ref()]
+    [config.cores.journal_cpus.as_ref(), config.cores.background_cpus.as_ref()]
 }
 
 fn check_helper_cpus(mask: &CpuSet, config: &Config) -> Result<(), ConfigError> {
@@ -98,7 +98,7 @@ fn executors(topology: &Topology, config: &Config) -> Result<Placement, ConfigEr
     let cores = &config.cores;
     let (available, quota_cpus) = (without_helpers(topology, config), topology.rationed());
     // If the journal's CPUs are configured, place replication near them.
-    let journal = config.server.journal_cpus.clone().and_then(|cpus| topology.get(*cpus.as_slice().first()?));
+    let journal = config.cores.journal_cpus.clone().and_then(|cpus| topology.get(*cpus.as_slice().first()?));
     let near_journal = journal
         .and_then(|it| available.cpus.iter().copied().min_by_key(|cpu| (cpu.node != it.node, cpu.core != it.core)));
     // Executors take CPUs in order of their distance from `first`.
@@ -130,7 +130,7 @@ impl HelperCpus {
         let first_nonempty = |choices: &[&dyn Fn(&Cpu) -> bool]| {
             choices.iter().map(|choice| topology.select(choice)).find(|cpus| !cpus.is_empty())
         };
-        let background = config.server.background_cpus.clone();
+        let background = config.cores.background_cpus.clone();
 
         // The journal may take a spare CPU that is isolated if and only if the replica's CPU is. If the operator has
         // listed the shards' CPUs, the remaining cores are meant for something else, such as interrupts. The journal
@@ -147,7 +147,7 @@ impl HelperCpus {
         // if that is isolated. Otherwise it shares the executors' CPUs on the replica's node.
         let journal_cpu =
             suitable.min_by_key(|cpu| cpu.core != replica.core).or(replica.is_isolated.then_some(replica));
-        let journal = config.server.journal_cpus.clone().or_else(|| {
+        let journal = config.cores.journal_cpus.clone().or_else(|| {
             first_nonempty(&[&|cpu| Some(*cpu) == journal_cpu, &|cpu| {
                 is_on_replica_node(cpu) && executor_cpus.contains(cpu.number)
             }])

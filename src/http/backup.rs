@@ -126,7 +126,7 @@ pub async fn snapshot(
         machines: control.machines.clone(),
         state,
         bytes,
-        pace: Pace::new(control.config.server.backup_bytes_per_second),
+        pace: Pace::new(control.config.http.backup_bytes_per_second),
         permit,
     })
 }

@@ -75,7 +75,7 @@ impl Control {
     }
 
     pub fn history_bounds(&self) -> Bounds {
-        self.forgetting.bounds.get().map_or_else(|| self.config.server.history.clone(), |it| locked(it).clone())
+        self.forgetting.bounds.get().map_or_else(|| self.config.history.clone(), |it| locked(it).clone())
     }
 }
 

@@ -39,7 +39,7 @@ impl SaslLogins {
         let keytab = config.auth.login.as_ref().and_then(|login| login.mechanism.keytab());
         let kerberos = keytab.map(Acceptor::open_for_http).transpose()?.map(|acceptor| Kerberos {
             principals: Principals { default_realm: acceptor.default_realm.clone(), ..config.auth.principals.clone() },
-            rules: config.server.name_rules.clone().unwrap_or_default(),
+            rules: config.auth.name_rules.clone().unwrap_or_default(),
             acceptor,
         });
         Ok(SaslLogins { kerberos: kerberos.map(|it| Arc::new(it.into())), failure_log: Mutex::default() })

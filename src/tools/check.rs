@@ -412,10 +412,10 @@ fn rule_lines(config: &Config) -> Vec<String> {
         let name = id.id.split_once(':').filter(|_| id.scheme == "digest").map_or(&*id.id, |(user, _)| user);
         format!("{}:{name}:{}", id.scheme, Perms::letters(*perms))
     };
-    let server = &config.server;
+    let access = &config.access;
     let mut lines =
-        Vec::from_iter(server.access_rules.as_ref().map(|_| format!("access mode: {}", server.access_mode.name())));
-    for (file, rules) in [("access", &server.access_rules), ("candidate", &server.candidate_rules)] {
+        Vec::from_iter(access.rules.as_ref().map(|_| format!("access mode: {}", access.mode.name())));
+    for (file, rules) in [("access", &access.rules), ("candidate", &access.candidate_rules)] {
         let Some(rules) = rules else { continue };
         lines.extend(rules.users().map(|users| format!("{file} users: {:?}", Vec::from_iter(users.keys()))));
         for (path, entries) in rules.subtrees() {

@@ -23,7 +23,7 @@ pub(crate) fn copy_config(config: &Config) -> Result<(), String> {
     if let Some(file) = &config.auth.kerberos_config {
         gssapi::use_kerberos_config(file);
     }
-    gssapi::copy_config(config.server.kerberos_realm.as_ref().map(|(realm, kdcs)| (&**realm, &**kdcs)))?;
+    gssapi::copy_config(config.auth.kerberos_realm.as_ref().map(|(realm, kdcs)| (&**realm, &**kdcs)))?;
     gssapi::check_config().map(drop)
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn missing_short_name(config: &Config, default_realm: &str) -> Option
     let Principals { drop_host, drop_realm, .. } = config.auth.principals;
     let principal = config.auth.login.as_ref()?.mechanism.keytab()?.principal.as_ref().filter(|it| it.contains('@'))?;
     let shortest = Principals { default_realm: default_realm.to_owned(), drop_host: true, drop_realm: true };
-    let name = shortest.name_by(config.server.name_rules.as_ref().ok()?, principal, principal);
+    let name = shortest.name_by(config.auth.name_rules.as_ref().ok()?, principal, principal);
     ((drop_host || drop_realm) && name.as_ref() == Some(principal)).then(|| {
         format!(
             "no rule gives the server's own principal {principal} a short name, because the default realm is \
@@ -80,7 +80,7 @@ pub(crate) fn fetch_ticket(config: &Config) -> Result<Option<String>, String> {
 /// `check-config --principal`. A principal without a realm is in the default realm, as for `kinit`.
 pub(crate) fn print_names(config: &Config, requested: &[String]) -> Result<(), String> {
     let rules =
-        config.server.name_rules.as_ref().map_err(|why| format!("security.auth_to_local cannot be honoured: {why}"))?;
+        config.auth.name_rules.as_ref().map_err(|why| format!("security.auth_to_local cannot be honoured: {why}"))?;
     let principals = Principals { default_realm: gssapi::default_realm()?, ..config.auth.principals.clone() };
     for principal in requested.iter().map(|it| it.trim()) {
         if !principal.contains('@') && principals.default_realm.is_empty() {

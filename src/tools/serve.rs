@@ -79,7 +79,7 @@ fn parse_positional_form(port: &str, data_dir: &str, optional: &[String]) -> Req
 pub fn run(request: Request, follow_log_level: fn(&Config)) -> Outcome {
     let config = Config::load_to_start(&request)?;
     follow_log_level(&config);
-    if config.server.has_huge_pages
+    if config.cores.has_huge_pages
         && let Err(why) = crate::huge_pages::turn_on(config.config_file.as_deref())
     {
         tracing::warn!(code = "RK1306", "ringkeeper.hugePages has no effect: {why}");

@@ -41,19 +41,19 @@ const NO_SESSION_SECRET: &str = "the access rules need a session secret: without
 /// Reads the access file and the candidate file, if they are configured. An error goes into `Config::refusals`, so it
 /// stops a server but not a command that only needs the ports or directories.
 pub(crate) fn resolve(draft: &mut Draft, outside: &dyn Outside) {
-    if let Some(parsed) = load(draft, FILE_KEY, draft.config.server.access_file.clone(), outside) {
+    if let Some(parsed) = load(draft, FILE_KEY, draft.config.access.file.clone(), outside) {
         let place = crate::assemble::place_of(draft, FILE_KEY);
         let config = &mut draft.config;
-        config.server.has_subtrees_table = parsed.has_subtrees_table;
-        config.server.access_rules = Some(Arc::new(parsed.rules));
+        config.access.has_subtrees_table = parsed.has_subtrees_table;
+        config.access.rules = Some(Arc::new(parsed.rules));
         // Without the setting, the servers generate a secret.
         if config.ensemble.is_some() && config.auth.passwords.is_chosen() && !config.auth.passwords.has_secret() {
             let (level, text) = (NoticeLevel::Warning, NO_SESSION_SECRET.to_owned());
             config.warnings.push(ConfigNotice { level, place: Some(place), text });
         }
     }
-    let candidate = load(draft, CANDIDATE_KEY, draft.config.server.candidate_file.clone(), outside);
-    draft.config.server.candidate_rules = candidate.map(|parsed| Arc::new(parsed.rules));
+    let candidate = load(draft, CANDIDATE_KEY, draft.config.access.candidate_file.clone(), outside);
+    draft.config.access.candidate_rules = candidate.map(|parsed| Arc::new(parsed.rules));
 }
 
 fn load(draft: &mut Draft, key: &'static str, file: Option<PathBuf>, outside: &dyn Outside) -> Option<Parsed> {

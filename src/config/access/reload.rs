@@ -9,12 +9,12 @@ use crate::Config;
 /// Gives `running` the rules of `new`. Returns a line for the log if they differ.
 pub(crate) fn take(running: &mut Config, new: &Config) -> Result<Option<String>, String> {
     let (old_count, new_count) = (paths(running).len(), paths(new).len());
-    let has_changed = running.server.access_rules != new.server.access_rules;
-    if let Some(file) = new.server.access_file.as_ref().map(|it| it.display()) {
-        if new.server.access_rules.is_none() {
+    let has_changed = running.access.rules != new.access.rules;
+    if let Some(file) = new.access.file.as_ref().map(|it| it.display()) {
+        if new.access.rules.is_none() {
             return Err(new.startable().err().map_or_else(|| format!("{file} was not read"), |it| it.to_string()));
         }
-        if old_count > 0 && !new.server.has_subtrees_table {
+        if old_count > 0 && !new.access.has_subtrees_table {
             return Err(format!(
                 "{file}: the table [subtrees] is gone, so the file may be incomplete; to remove all rules, keep the line [subtrees]"
             ));
@@ -24,24 +24,24 @@ pub(crate) fn take(running: &mut Config, new: &Config) -> Result<Option<String>,
             return Err(format!("{file}: DigestAuthenticationProvider.digestAlg has changed too; restart the server"));
         }
     }
-    running.server.access_file.clone_from(&new.server.access_file);
-    running.server.has_subtrees_table = new.server.has_subtrees_table;
+    running.access.file.clone_from(&new.access.file);
+    running.access.has_subtrees_table = new.access.has_subtrees_table;
     // Keep the old `Arc` if the rules are equal. The threads that serve clients detect a change by comparing pointers.
     if !has_changed {
         return Ok(None);
     }
     let users = [new, running].map(|it| users(it).len());
-    running.server.access_rules.clone_from(&new.server.access_rules);
+    running.access.rules.clone_from(&new.access.rules);
     Ok(Some(format!("access rules: subtrees={new_count} (was {old_count}), users={} (was {})", users[0], users[1])))
 }
 
 /// Gives `running` the candidate rules of `new`. They protect nothing, so any valid file is taken.
 pub(crate) fn take_candidate(running: &mut Config, new: &Config) -> Option<String> {
-    let count = |it: &Config| it.server.candidate_rules.as_ref().map_or(0, |rules| rules.subtrees().len());
+    let count = |it: &Config| it.access.candidate_rules.as_ref().map_or(0, |rules| rules.subtrees().len());
     let line = format!("candidate rules: subtrees={} (was {})", count(new), count(running));
-    running.server.candidate_file.clone_from(&new.server.candidate_file);
-    (running.server.candidate_rules != new.server.candidate_rules).then(|| {
-        running.server.candidate_rules.clone_from(&new.server.candidate_rules);
+    running.access.candidate_file.clone_from(&new.access.candidate_file);
+    (running.access.candidate_rules != new.access.candidate_rules).then(|| {
+        running.access.candidate_rules.clone_from(&new.access.candidate_rules);
         line
     })
 }
@@ -58,9 +58,9 @@ pub fn lost_protection(running: &Config, new: &Config) -> Option<String> {
 }
 
 fn paths(config: &Config) -> BTreeSet<&str> {
-    config.server.access_rules.iter().flat_map(|rules| rules.subtrees()).map(|(path, _)| path).collect()
+    config.access.rules.iter().flat_map(|rules| rules.subtrees()).map(|(path, _)| path).collect()
 }
 
 fn users(config: &Config) -> BTreeSet<&str> {
-    config.server.access_rules.iter().filter_map(|rules| rules.users()).flatten().map(|(name, _)| &**name).collect()
+    config.access.rules.iter().filter_map(|rules| rules.users()).flatten().map(|(name, _)| &**name).collect()
 }

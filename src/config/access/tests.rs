@@ -158,7 +158,7 @@ fn doubtful_rules_draw_one_warning() {
     ] {
         let config = config(settings, &format!("[users]\nann = 'HASH'\n[subtrees]\n{rules}"));
         let all = Vec::from_iter(config.warnings.iter().map(ToString::to_string).filter(|it| it.starts_with("a.toml")));
-        assert!(config.server.access_rules.is_some() && all.len() == words.iter().len(), "{rules}: {all:?}");
+        assert!(config.access.rules.is_some() && all.len() == words.iter().len(), "{rules}: {all:?}");
         assert!(words.is_none_or(|it| all[0].starts_with("a.toml:4: ") && all[0].contains(it)), "{rules}: {all:?}");
     }
 }
@@ -178,7 +178,7 @@ fn a_file_that_is_cut_off_anywhere_is_refused_or_warned_of() {
 fn a_reload_keeps_equal_rules_and_refuses_hashes_of_another_algorithm() {
     let running = config("", SAMPLE);
     let same = running.reloaded(&config("", &format!("# new\n{SAMPLE}"))).unwrap();
-    let address = |config: &Config| config.server.access_rules.as_ref().map(Arc::as_ptr);
+    let address = |config: &Config| config.access.rules.as_ref().map(Arc::as_ptr);
     assert!(same.taken.is_empty() && address(&running) == address(&same.config));
     let new = config("DigestAuthenticationProvider.digestAlg=SHA-256", &SAMPLE.replace("HASH", "AAAAAAAAAAAAAAAAHASH"));
     assert!(running.reloaded(&new).unwrap_err().contains("restart"));

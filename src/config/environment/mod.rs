@@ -104,7 +104,7 @@ impl<'a> Environment<'a> {
             ("ZOO_ENABLE_QUORUM_AUTH", config.ensemble.is_none() || config.quorum.guard.is_some()),
             ("ZOO_TLS_CLIENT_ENABLE", config.client.secure.is_on()),
             ("ZOO_TLS_QUORUM_ENABLE", config.ensemble.is_none() || config.quorum.secure.needs_keys()),
-            ("RINGKEEPER_ACCESS_FILE", config.server.access_file.is_some()),
+            ("RINGKEEPER_ACCESS_FILE", config.access.file.is_some()),
         ];
         // Confluent's names for TLS between members and TLS with clients.
         let confluent_protections =
@@ -118,7 +118,7 @@ impl<'a> Environment<'a> {
                 return Err(ConfigError::new(ConfigErrorKind::Contradiction, None, problem, remedy));
             }
         }
-        let mode = config.server.access_mode.name();
+        let mode = config.access.mode.name();
         if self.take("RINGKEEPER_ACCESS_MODE")?.is_some_and(|asked| !asked.eq_ignore_ascii_case(mode)) {
             let problem = format!("RINGKEEPER_ACCESS_MODE differs from the mounted zoo.cfg, whose mode is {mode}");
             let remedy =

@@ -106,7 +106,7 @@ fn boot_and_serve(
     let extras = Extras {
         stopper: None,
         handshake_rules: HandshakeRules::new(config),
-        stop_delay_ms: config.server.stop_delay_ms,
+        stop_delay_ms: config.client.stop_delay_ms,
         packs_journal: config.journal.pack_journal,
         history_settings: Some(bounds.clone()),
         journal_cpus: background.as_ref().map(Background::journal_cpus),
@@ -154,7 +154,7 @@ fn boot_and_serve(
 
 /// The present rules and the candidate rules.
 pub(super) fn access_files(config: &Config) -> [Option<Arc<ringkeeper_state::access::AccessRules>>; 2] {
-    [config.server.access_rules.clone(), config.server.candidate_rules.clone()]
+    [config.access.rules.clone(), config.access.candidate_rules.clone()]
 }
 
 /// Starts the threads that reload changed certificates. They must not wait until the server serves clients, because a
@@ -368,12 +368,12 @@ fn boot(
                 ..shard_settings(config, kerberos, shard, shard_count)
             };
             let mut shard = Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool);
-            shard.linearize_reads(config.server.has_linearizable_reads);
-            shard.name_principals_by(config.server.name_rules.clone().unwrap_or_default());
-            shard.set_access_files(access_files(config), config.server.access_mode, now.mono);
+            shard.linearize_reads(config.client.has_linearizable_reads);
+            shard.name_principals_by(config.auth.name_rules.clone().unwrap_or_default());
+            shard.set_access_files(access_files(config), config.access.mode, now.mono);
             shard.accept_late_logins();
             // Hide the ClickHouse Keeper feature flags that the operator has listed.
-            shard.withhold_flags(config.server.withheld_keeper_flags);
+            shard.withhold_flags(config.client.withheld_keeper_flags);
             shard
         })
         .collect();
@@ -481,11 +481,11 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Re
         tree_limit: tree_limit(config),
         purges_when_full: config.journal.purge_when_full,
         snapshots_by_bytes: config.snapshots_by_bytes(),
-        spares_history: config.server.history.is_on(),
-        election_hold_ms: config.server.election_hold_ms,
-        leader_timeout_ms: config.server.leader_timeout_ms,
-        early_commit_from_us: config.server.commits_early.then_some(EARLY_COMMIT_FROM_US),
-        leader_priority: config.server.leader_priority,
+        spares_history: config.history.is_on(),
+        election_hold_ms: config.quorum.election_hold_ms,
+        leader_timeout_ms: config.quorum.leader_timeout_ms,
+        early_commit_from_us: config.quorum.commits_early.then_some(EARLY_COMMIT_FROM_US),
+        leader_priority: config.quorum.leader_priority,
         // A learner's synchronization may fill only half of its link's queue.
         backlog_bytes_max: peer_output_bytes_max(config) / 2,
         apache_limits: apache_limits(config),
@@ -498,8 +498,8 @@ fn peer_output_bytes_max(config: &Config) -> usize {
 }
 
 /// The size limits of members that run Apache ZooKeeper, if they are configured and lower than this server's.
-fn apache_limits(Config { client, server, .. }: &Config) -> Option<replica::ApacheLimits> {
-    let request_bytes = server.apache_max_buffer_bytes.filter(|bytes| *bytes < client.jute_max_buffer_bytes)? as usize;
+fn apache_limits(Config { client, .. }: &Config) -> Option<replica::ApacheLimits> {
+    let request_bytes = client.apache_max_buffer_bytes.filter(|bytes| *bytes < client.jute_max_buffer_bytes)? as usize;
     // By default the extra size equals a server's own jute.maxbuffer. So assume no more than Apache's limit for it.
     let extra_bytes = request_bytes.min(client.jute_max_buffer_extra_bytes as usize);
     Some(replica::ApacheLimits { request_bytes, record_bytes: request_bytes + extra_bytes })

@@ -54,7 +54,7 @@ impl Reloader {
             machines: Machines::default(),
             admission: Arc::new(ConnectionLimits::new(config)),
             effective: Arc::new(config.effective.clone().into()),
-            history: Arc::new(config.server.history.clone().into()),
+            history: Arc::new(config.history.clone().into()),
             board: Arc::default(),
         })
     }
@@ -120,13 +120,13 @@ impl Reloader {
         // `retune` takes only the reloadable fields, so the Kerberos acceptor and the shard number do not matter.
         let settings = shard_settings(config, None, 0, self.shard_count);
         self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
-        let (rules, mode) = (access_files(config), config.server.access_mode);
+        let (rules, mode) = (access_files(config), config.access.mode);
         self.machines.shards(move |shard, now, _| shard.set_access_files(rules, mode, now.mono)).await?;
         let settings = replica_settings(config, self.shard_count);
         self.machines.replica(move |replica, now, _| replica.apply_settings(settings, now)).await?;
         self.admission.apply_reload(config);
         self.board.apply_reload(config);
-        self.history.lock().expect("no holder panics").clone_from(&config.server.history);
+        self.history.lock().expect("no holder panics").clone_from(&config.history);
         self.effective.lock().expect("no holder panics").clone_from(&config.effective);
         Ok(())
     }

@@ -40,7 +40,7 @@ pub(super) fn spawn_if_needed(config: &Config, users: &[String], is_new: bool) -
     if rules_forbid_anonymous_set_acl(config, local_address(port).ip()) {
         let password = super::environment().take("RINGKEEPER_SUPER_PASSWORD")?.filter(|_| config.auth.digest_enabled);
         options.login = password.map(|password| Login::Digest(User::new("super", &password)));
-        if options.login.is_none() && config.server.access_mode == AccessMode::Enforce {
+        if options.login.is_none() && config.access.mode == AccessMode::Enforce {
             tracing::warn!(
                 code = "RK1504",
                 "the access rules forbid restricting the ACLs of / or /zookeeper to the users, so only the rules protect \
@@ -69,7 +69,7 @@ pub(super) fn spawn_if_needed(config: &Config, users: &[String], is_new: bool) -
 /// Whether the rules of `ringkeeper.accessFile`, which apply in addition to ACLs, keep an anonymous client from setting
 /// one of the ACLs. The thread must then log in as the super user.
 fn rules_forbid_anonymous_set_acl(config: &Config, address: IpAddr) -> bool {
-    let Some(rules) = &config.server.access_rules else { return false };
+    let Some(rules) = &config.access.rules else { return false };
     let anonymous = Requester { ids: &[], address };
     RESTRICTED_PATHS.iter().any(|path| rules.decide(&anonymous, Action::SetAcl, path.as_bytes()).is_err())
 }

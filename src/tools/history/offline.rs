@@ -49,7 +49,7 @@ fn run_query<T>(
         true => (config_or_dir.to_owned(), config_or_dir.to_owned(), Bounds::NONE),
         false => {
             let config = Config::inspect(&Request::file(config_or_dir)).map_err(|error| error.to_string())?;
-            let bounds = config.server.history.clone();
+            let bounds = config.history.clone();
             (config.journal.data_dir, config.journal.data_log_dir, bounds)
         }
     };

@@ -135,7 +135,7 @@ impl Changes {
         let why = "A request may wait while the kernel assembles a huge page.";
         self.add(mode.contains("[always]"), madvise.clone(), why);
         let why = "ringkeeper.hugePages has no effect while the kernel has huge pages turned off.";
-        self.add(config.server.has_huge_pages && mode.contains("[never]"), madvise, why);
+        self.add(config.cores.has_huge_pages && mode.contains("[never]"), madvise, why);
         let is_balanced = !["", "0"].contains(&&*root.text("/proc/sys/kernel/numa_balancing"));
         let why = "NUMA balancing causes page faults, and a server on one node has no page to move.";
         self.add(is_balanced, lasting::sysctl("kernel.numa_balancing", 0), why);

@@ -122,8 +122,8 @@ fn with_cpus(config: &Config, cpus: &Cpus, is_set: [bool; 4]) -> Config {
     config.cores.pin = true;
     config.cores.replication_cpu = set(0).map(|it| it.as_slice()[0]).or(config.cores.replication_cpu);
     config.cores.shard_cpus = set(1).or(config.cores.shard_cpus);
-    config.server.journal_cpus = set(2).or(config.server.journal_cpus);
-    config.server.background_cpus = set(3).or(config.server.background_cpus);
+    config.cores.journal_cpus = set(2).or(config.cores.journal_cpus);
+    config.cores.background_cpus = set(3).or(config.cores.background_cpus);
     config
 }
 

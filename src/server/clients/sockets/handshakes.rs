@@ -39,8 +39,8 @@ pub(crate) struct HandshakeRules {
 impl HandshakeRules {
     pub(crate) fn new(config: &Config) -> HandshakeRules {
         HandshakeRules {
-            limit: config.server.handshake_limit,
-            drops_early: config.server.drops_handshakes_early,
+            limit: config.client.handshake_limit,
+            drops_early: config.client.drops_handshakes_early,
             permits: Arc::default(),
         }
     }
