@@ -29,9 +29,7 @@ fn main() -> ExitCode {
         return code;
     }
     // If the binary is called as zkServer.sh, zkCli.sh or zkCleanup.sh, it behaves like that script.
-    if let Some(code) =
-        tools::shell::run_as_script_in(|| Some(tools::container::own_zoo_cfg()?.parent()?.to_owned()))
-    {
+    if let Some(code) = tools::shell::run_as_script_in(|| Some(tools::container::own_zoo_cfg()?.parent()?.to_owned())) {
         return code;
     }
     let words = Vec::from_iter(std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()));
@@ -124,4 +122,3 @@ fn abort_on_panic() {
         std::process::abort();
     }));
 }
-

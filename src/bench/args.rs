@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ringkeeper_client::{Login, Stores};
-use ringkeeper_remote::{LoginArgs};
+use ringkeeper_remote::LoginArgs;
 use ringkeeper_wire::base::saved;
 
 use super::applications::ApplicationArgs;

@@ -98,4 +98,3 @@ pub(crate) enum Command {
     /// Benchmark any ZooKeeper-compatible server.
     Bench(Box<ringkeeper_bench::BenchCommand>),
 }
-

@@ -5,7 +5,7 @@ use std::fmt;
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
-use ringkeeper_config::{Config, ConfigNotice, NoticeLevel};
+use ringkeeper_config::Config;
 use ringkeeper_server::Log;
 use ringkeeper_tools::error::{CommandError, Outcome};
 use tracing::field::{Field, Visit};

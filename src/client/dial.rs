@@ -47,12 +47,7 @@ impl AddressOrder {
 }
 
 /// Connects to the first address of `server` that accepts. `timeout` holds for each later read and write, too.
-pub fn open(
-    options: &Options,
-    server: &PeerAddress,
-    order: AddressOrder,
-    timeout: Duration,
-) -> Result<Stream, String> {
+pub fn open(options: &Options, server: &PeerAddress, order: AddressOrder, timeout: Duration) -> Result<Stream, String> {
     let failed = |error: io::Error| format!("cannot connect to {server}: {}", explain(&error));
     let mut connected = Err(io::Error::other("the name has no address"));
     let mut addresses: Vec<_> = (&*server.host, server.port).to_socket_addrs().map_err(failed)?.collect();

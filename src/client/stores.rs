@@ -41,7 +41,7 @@ pub struct Stores {
 }
 
 impl Stores {
-    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+    pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
         [&self.trust_store, &self.trust_store_password_file, &self.key_store, &self.key_store_password_file]
             .into_iter()
             .flatten()

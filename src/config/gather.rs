@@ -131,7 +131,7 @@ fn gather_file(
     outside: &dyn Outside,
 ) -> Result<(), ConfigError> {
     let bytes = read(path, "name an existing zoo.cfg", outside)?;
-    draft.config.config_text = match saved::encoding(&bytes) {
+    draft.config.config_text = match saved::byte_order_mark(&bytes) {
         Some(_) => saved::text(&bytes),
         None => String::from_utf8_lossy(&bytes).into_owned(),
     };
@@ -143,7 +143,7 @@ fn gather_file(
         return Err(ConfigError::new(ConfigErrorKind::Syntax, Place::File(path.to_owned()), problem, remedy));
     }
     draft.config.config_file = Some(path.to_owned());
-    let (mut lines, mut odd_encoding) = (BTreeMap::new(), saved::encoding(&bytes));
+    let (mut lines, mut odd_encoding) = (BTreeMap::new(), saved::byte_order_mark(&bytes));
     for setting in entries(path, &bytes)? {
         let Place::Line { line, .. } = setting.place else { unreachable!("entries of a file have lines") };
         if let Some(earlier) = lines.insert(setting.key.clone(), line).filter(|_| keys::in_file(&setting.key).is_some())
@@ -151,9 +151,9 @@ fn gather_file(
             let text = format!("{} is set again; line {earlier} has no effect", setting.key);
             draft.warn(&setting.place, text);
         }
-        // Warn once of an encoding that Apache would misread. UTF-16 and UTF-32 affect every line.
+        // Warn once of an encoding that Apache would misread. UTF-16 affects every line.
         // A byte order mark in UTF-8 matters only if line 1 is a setting.
-        if let Some(odd_encoding) = odd_encoding.take_if(|it| line == 1 || it.contains("UTF")) {
+        if let Some(odd_encoding) = odd_encoding.take_if(|it| line == 1 || *it == saved::ByteOrderMark::Utf16) {
             draft.warn(
                 &setting.place,
                 format!("the file {odd_encoding}, so Apache would not understand this line, but ringkeeper applies it"),

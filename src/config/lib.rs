@@ -78,9 +78,9 @@ pub use http::{HttpConfig, HttpPort};
 pub use live::{LIVE_KEYS, Reloaded};
 pub use load::Machine;
 pub use login::LoginSection;
-pub use model::{AccessConfig, 
-    AuditConfig, AuthConfig, ClientConfig, ConnectionThrottleConfig, CoresConfig, EnginePreference, JournalConfig,
-    RequestThrottleConfig, SecureConfig, ZnodeConfig,
+pub use model::{
+    AccessConfig, AuditConfig, AuthConfig, ClientConfig, ConnectionThrottleConfig, CoresConfig, EnginePreference,
+    JournalConfig, RequestThrottleConfig, SecureConfig, ZnodeConfig,
 };
 pub use placement::{Core, Placement, placement};
 pub use properties::{replace_settings, value_in};

@@ -145,7 +145,7 @@ impl Config {
         self.effective.iter().find(|setting| setting.key == key).map_or("", |setting| &setting.value)
     }
 
-    fn with_live(&self, Config { client, auth, znode, journal, log_level, server, .. }: Config) -> Config {
+    fn with_live(&self, Config { client, auth, znode, journal, log_level, history, access, .. }: Config) -> Config {
         let mut config = Config { log_level, ..self.clone() };
         config.client = ClientConfig {
             min_session_timeout_ms: client.min_session_timeout_ms,

@@ -137,9 +137,7 @@ pub(super) fn kdcs(draft: &mut Draft, setting: &Setting) -> ConfigResult {
 
 fn resolve_realm(draft: &mut Draft, keys: &LoginKeys) {
     match (&keys.realm, &keys.kdcs) {
-        (Some(realm), Some(kdcs)) => {
-            draft.config.auth.kerberos_realm = Some((realm.value.clone(), kdcs.value.clone()))
-        }
+        (Some(realm), Some(kdcs)) => draft.config.auth.kerberos_realm = Some((realm.value.clone(), kdcs.value.clone())),
         (Some(only_one), None) | (None, Some(only_one)) => {
             let text = format!(
                 "{} has no effect alone; set both java.security.krb5.realm and java.security.krb5.kdc",

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ringkeeper_auth::sasl::{NameRules, Principals};
-use ringkeeper_state::access::{AccessMode, AccessRules};
 use ringkeeper_auth::tls;
+use ringkeeper_state::access::{AccessMode, AccessRules};
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::DigestAlg;
 use ringkeeper_state::words::{KeeperFlags, Whitelist};

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 
 use axum::Json;
 use ringkeeper_client::Options;
+use ringkeeper_machines::admin::{self, Word};
 use ringkeeper_remote::roll::{self, Roll};
 use ringkeeper_remote::undialable::Undialable;
-use ringkeeper_machines::admin::{self, Word};
 use ringkeeper_state::mail::{ElectionReport, Report, SurveyKind};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::View;
@@ -163,11 +163,13 @@ fn poll_members(
     let (ids, srvr_replies) = (Vec::from_iter(view.members.keys().copied()), Mutex::new(BTreeMap::new()));
     let roll = Roll::call(view, &ids, |id| {
         let Some(address) = addresses.get(&id) else {
-            return roll::Answer::Silent(format!("its client port is not known; append ;PORT to the line server.{id}"));
+            return ringkeeper_client::Answer::Silent(format!(
+                "its client port is not known; append ;PORT to the line server.{id}"
+            ));
         };
         let reply = ringkeeper_client::ask(options, address, "srvr");
         locked(&srvr_replies).insert(id, reply.clone().unwrap_or_default());
-        roll::Answer::of(address, reply)
+        ringkeeper_client::Answer::of(address, reply)
     });
     let behind = |id| {
         let (leader_zxid, zxid) = (roll.leader()?.0, roll.zxid(id)?);

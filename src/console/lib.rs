@@ -66,7 +66,6 @@ use serde_json::Value;
 
 use ringkeeper_http::{Answer, Control, aside, bad_request, compute, forbidden, locked};
 
-
 /// The settings in effect. SIGHUP changes them.
 pub type Effective = Arc<Mutex<Vec<EffectiveSetting>>>;
 
@@ -179,4 +178,3 @@ pub fn router(control: &Control, effective: Effective) -> Router {
         .route_layer(middleware::from_fn_with_state(console.clone(), gate::guard))
         .with_state(console)
 }
-

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use ringkeeper_auth::tls;
-use ringkeeper_remote::http::Sender;
+use ringkeeper_client::Options;
 use ringkeeper_client::at_once;
-use ringkeeper_client::{Options};
-use ringkeeper_remote::{http};
 use ringkeeper_http::admin_ports;
+use ringkeeper_remote::http;
+use ringkeeper_remote::http::Sender;
 use ringkeeper_state::mail::SurveyKind;
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use serde::Serialize;

@@ -147,8 +147,8 @@ fn note_purge_in_failure(CodedFailure { failure, .. }: &mut CodedFailure) {
 #[cfg(test)]
 mod tests {
     use axum::http::StatusCode;
-    use ringkeeper_remote::codes::Code;
     use ringkeeper_history::answers::Stretch;
+    use ringkeeper_remote::codes::Code;
     use ringkeeper_wire::base::Zxid;
 
     use super::*;

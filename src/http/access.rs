@@ -13,8 +13,7 @@ use super::{Control, Failure, Unanswered};
 use crate::forbidden;
 
 /// One action for each permission.
-pub const ALL_ACTIONS: &[Action] =
-    &[Action::Read, Action::SetData, Action::Create, Action::Delete, Action::SetAcl];
+pub const ALL_ACTIONS: &[Action] = &[Action::Read, Action::SetData, Action::Create, Action::Delete, Action::SetAcl];
 
 /// Whether a refusal is recorded for `ringkeeper access refusals`.
 #[derive(Clone, Copy, PartialEq, Eq)]

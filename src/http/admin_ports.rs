@@ -17,4 +17,3 @@ pub fn admin_ports(config: &Config, replica: &ReplicaReport) -> Vec<(ServerId, P
     });
     ports.collect()
 }
-

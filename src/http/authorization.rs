@@ -21,7 +21,7 @@ use super::sasl::KerberosUser;
 use super::{Caller, Control, Failure};
 
 /// Refuses an unknown `Host` on a loopback port, to prevent DNS rebinding.
-pub async fn check_host(State(control): State<Control>, request: Request, next: Next) -> Response {
+pub(crate) async fn check_host(State(control): State<Control>, request: Request, next: Next) -> Response {
     let config = &control.config;
     let Some(host) = origin::host(request.headers()) else { return next.run(request).await };
     let members =

@@ -11,9 +11,9 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
-use ringkeeper_remote::codes::Code;
 use ringkeeper_convert::ConvertError;
 use ringkeeper_machines::replica::{EndAt, Replica, State, restored_epoch};
+use ringkeeper_remote::codes::Code;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::{Frozen, Provenance, stream};
 use ringkeeper_state::tree::acl::SUPER;
@@ -51,7 +51,7 @@ impl Control {
     }
 }
 
-pub fn disabled_error(key: &str) -> CodedFailure {
+pub(crate) fn disabled_error(key: &str) -> CodedFailure {
     Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is {SWITCHED_OFF} by {key}=false"))
         .with_code(Code::SwitchedOff)
 }
@@ -88,7 +88,7 @@ async fn await_outcome<T: Send + 'static>(
 
 /// The response body of `snapshot`. `state` is an immutable view of the committed data. It is encoded while it is sent,
 /// no faster than `pace` allows and the caller reads.
-pub struct SnapshotBody {
+pub(crate) struct SnapshotBody {
     state: Frozen,
     bytes: u64,
     pace: Pace,
@@ -98,7 +98,7 @@ pub struct SnapshotBody {
 
 /// Captures the current state, and waits until that state is committed. With `writes_to_disk`, also writes it to this
 /// server's disk.
-pub async fn snapshot(
+pub(crate) async fn snapshot(
     request: &Parts,
     writes_to_disk: bool,
     control: &Control,
@@ -147,12 +147,12 @@ fn encode(state: Frozen, mut write: impl FnMut(&[u8]) -> Result<(), ConvertError
 }
 
 impl SnapshotBody {
-    pub fn headers(&self) -> [(&'static str, String); 2] {
+    pub(crate) fn headers(&self) -> [(&'static str, String); 2] {
         [("last_zxid", self.state.zxid.to_string()), ("snapshot_size", self.bytes.to_string())]
     }
 
     /// Counts the snapshot as a success without sending it, for a caller that wants it only on the server's disk.
-    pub fn leave_unsent(mut self) {
+    pub(crate) fn leave_unsent(mut self) {
         self.permit.has_succeeded = true;
     }
 }
@@ -188,7 +188,7 @@ impl IntoResponse for SnapshotBody {
 }
 
 /// Returns the zxid of the new state, once it is on the disks of a quorum.
-pub async fn restore(
+pub(crate) async fn restore(
     request: &Parts,
     body: Body,
     end_at: EndAt,
@@ -320,7 +320,7 @@ async fn hand_to_replica(
 }
 
 /// Waits until the disk has space for a backup of this size, purging old files if necessary.
-pub async fn free_disk_space(control: &Control, bytes: u64) -> Result<(), CodedFailure> {
+pub(crate) async fn free_disk_space(control: &Control, bytes: u64) -> Result<(), CodedFailure> {
     let started_at = Instant::now();
     let why = loop {
         match control.machines.replica(move |replica, now, _| replica.make_room_for_backup(bytes, now)).await? {

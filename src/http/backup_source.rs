@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::access::{ALL_ACTIONS, Recording};
 use super::{CodedFailure, Control, Failure, backup, commands};
-use crate::end_session::wait_as_json;
 use crate::admin_ports;
+use crate::end_session::wait_as_json;
 
-pub async fn show(State(control): State<Control>, request: Parts) -> Result<Json<Value>, Failure> {
+pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Result<Json<Value>, Failure> {
     control.require_operator(&request, &[Action::Read], Recording::On).await?;
     let (config, report) = (&control.config, control.machines.survey(SurveyKind::Host).await?);
     let facts = control.machines.replica(|replica, now, _| {
@@ -55,11 +55,11 @@ pub async fn show(State(control): State<Control>, request: Parts) -> Result<Json
 }
 
 #[derive(serde::Deserialize)]
-pub struct Room {
+pub(crate) struct Room {
     bytes: u64,
 }
 
-pub async fn free_disk_space(
+pub(crate) async fn free_disk_space(
     State(control): State<Control>,
     needed: Result<Query<Room>, QueryRejection>,
     request: Parts,

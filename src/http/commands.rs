@@ -11,10 +11,10 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use bytes::Bytes;
-use ringkeeper_remote::codes::Code;
 use ringkeeper_config::keys::{self, Origin};
 use ringkeeper_machines::admin::fields;
 use ringkeeper_machines::replica::EndAt;
+use ringkeeper_remote::codes::Code;
 use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::{Outcome, Report, SurveyKind};
 use ringkeeper_state::snapshot;
@@ -107,7 +107,7 @@ pub static COMMANDS: &[Command] = &[
 
 /// Handles every request to the admin port that matches no route. Like Apache, answers most errors with status 200
 /// (parity AD-08).
-pub async fn serve(State(control): State<Control>, request: Request) -> Response {
+pub(crate) async fn serve(State(control): State<Control>, request: Request) -> Response {
     let (request, body) = request.into_parts();
     let (root, uri) = (&control.config.http.command_url, request.uri.clone());
     let name = match uri.path().strip_prefix(root) {
@@ -146,7 +146,7 @@ fn index(root: &str) -> Response {
     Html(COMMANDS.iter().map(link).collect::<String>()).into_response()
 }
 
-pub fn reject_cross_site(request: &Parts) -> Result<(), Failure> {
+pub(crate) fn reject_cross_site(request: &Parts) -> Result<(), Failure> {
     if request.headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site") {
         return Err(Failure::new(StatusCode::FORBIDDEN, "A page of another site may not call commands"));
     }
@@ -238,7 +238,7 @@ fn failed(name: &str, failure: impl Into<CodedFailure>) -> Response {
 
 /// A long response body. Its semaphore permit is released only when the body has been sent or dropped. This limits the
 /// memory that slow readers can hold.
-pub struct LongAnswer {
+pub(crate) struct LongAnswer {
     pub text: Vec<u8>,
     pub _permit: OwnedSemaphorePermit,
 }

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
+use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::Json;
 use ringkeeper_history::json::parse_hex;
 use ringkeeper_machines::replica::{EndAt, Ending, HolderWait};
 use ringkeeper_state::mail::{Audited, AuditedWrite, Body};

@@ -14,8 +14,8 @@ use ringkeeper_state::tree::{Tree, ZnodeKind};
 use ringkeeper_wire::base::{Id, Perms, path};
 
 use crate::access::Recording;
-use crate::{Control, Failure};
 use crate::refusals::{Tables, path_rows};
+use crate::{Control, Failure};
 use crate::{compute, forbidden};
 
 /// The bounds of `Evidence::znodes`: their depth, their number, and the children of each.
@@ -52,7 +52,7 @@ fn row_of(refusal: &Refusal) -> Row {
 }
 
 fn evidence_of(tables: &Tables) -> Evidence {
-    let now = crate::charts::clock();
+    let now = ringkeeper_sys::clock::now().wall.0;
     let mut evidence = Evidence { observed_ms: u64::MAX, unchanged_ms: u64::MAX, ..Evidence::default() };
     evidence.present = tables.present.as_ref().map(|it| rules_of(&it.rules));
     evidence.candidate = tables.candidate.as_ref().map(|it| rules_of(&it.rules));
@@ -95,7 +95,7 @@ fn describe(tree: &Tree, path: &str, caller: &[Id], auth: &AuthRules) -> Option<
     })
 }
 
-pub async fn show(State(control): State<Control>, request: Parts) -> Result<Json<Evidence>, Failure> {
+pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Result<Json<Evidence>, Failure> {
     let access = control.require_operator(&request, &[], Recording::Off).await?;
     if !access.allows_everywhere(Action::Read) {
         return Err(forbidden("the access rules do not let you read every listed subtree: log in as the super user"));

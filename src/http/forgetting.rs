@@ -84,7 +84,7 @@ impl Control {
 /// `checksum` must match the first transaction, which shows that the backup already has it. The second transaction (or
 /// the first, if there is no second) must be younger than `POSITION_LIFETIME`, so that an old checksum unlocks no old
 /// values.
-pub fn proves_position(answer: &[u8], checksum: u32, now: WallMs) -> bool {
+pub(crate) fn proves_position(answer: &[u8], checksum: u32, now: WallMs) -> bool {
     let mut reader = Reader::new(answer);
     let mut next = || reader.buffer().ok().flatten();
     let is_recent = |record| {
@@ -96,7 +96,7 @@ pub fn proves_position(answer: &[u8], checksum: u32, now: WallMs) -> bool {
 
 /// Whether any record in `answer` writes a value that the history hides: the history is off, the record is too old, or
 /// its path is in `ringkeeper.historyForget`. A record that cannot be decoded counts as hidden.
-pub fn reveals_hidden_values(answer: &[u8], bounds: &Bounds, now: WallMs) -> bool {
+pub(crate) fn reveals_hidden_values(answer: &[u8], bounds: &Bounds, now: WallMs) -> bool {
     let mut reader = Reader::new(answer);
     let is_hidden = |time, path: &str| !bounds.is_on() || time < bounds.horizon(now) || bounds.forgets(path);
     let is_harmless =

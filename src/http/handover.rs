@@ -20,11 +20,11 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(serde::Deserialize)]
-pub struct HandoverQuery {
+pub(crate) struct HandoverQuery {
     to: Option<i64>,
 }
 
-pub async fn run(
+pub(crate) async fn run(
     State(control): State<Control>,
     Query(query): Query<HandoverQuery>,
     request: Parts,

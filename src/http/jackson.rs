@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-pub fn pretty(value: &Value) -> Vec<u8> {
+pub(crate) fn pretty(value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     write_value(&mut out, value, 0);
     out

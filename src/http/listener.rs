@@ -91,7 +91,7 @@ struct Port {
 }
 
 /// Starts the task that accepts the listener's connections.
-pub fn open(http_listener: HttpListener, pages: Router, control: &Control) -> io::Result<()> {
+pub(crate) fn open(http_listener: HttpListener, pages: Router, control: &Control) -> io::Result<()> {
     let HttpListener { listener, purpose, speaks_plain, keys } = http_listener;
     let idle = control.idle_timeout();
     let mut router = routes::router(purpose, control);

@@ -23,7 +23,7 @@ const TUNING_KEYS: [&str; 6] = [
 ];
 
 #[derive(Deserialize)]
-pub struct MemberQuery {
+pub(crate) struct MemberQuery {
     session: Option<String>,
 }
 
@@ -36,7 +36,7 @@ async fn has_session(control: &Control, session: Option<&str>) -> Result<Option<
     Ok(found.filter(|has| *has || !has_local))
 }
 
-pub async fn show(
+pub(crate) async fn show(
     State(control): State<Control>,
     Query(query): Query<MemberQuery>,
 ) -> Result<Json<Value>, Failure> {

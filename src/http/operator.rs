@@ -20,14 +20,14 @@ use super::access::{ALL_ACTIONS, CallerAccess, Recording};
 use super::{Caller, Control, Failure};
 use crate::forbidden;
 
-pub struct AdminKey {
+pub(crate) struct AdminKey {
     pub file: PathBuf,
     value: String,
 }
 
 impl AdminKey {
     /// Without a key, the server still serves the super user.
-    pub fn create(data_dir: &Path, port: SocketAddr) -> Option<AdminKey> {
+    pub(crate) fn create(data_dir: &Path, port: SocketAddr) -> Option<AdminKey> {
         let file = std::path::absolute(data_dir.join(OURS).join(admin_key::FILE)).ok()?;
         let value = admin_key::create(&file, port).inspect_err(|error| {
             tracing::warn!(

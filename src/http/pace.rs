@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// How late a sleep may end on an idle CPU. A later wakeup means that the CPU is busy.
 const WAKEUP_TOLERANCE: Duration = Duration::from_micros(300);
 
-pub struct Pace {
+pub(crate) struct Pace {
     bytes_per_second: Option<NonZeroU64>,
     /// When the next chunk may be sent. `None` before the first chunk.
     next: Option<Instant>,
@@ -14,12 +14,12 @@ pub struct Pace {
 
 impl Pace {
     /// `None` means no limit.
-    pub fn new(bytes_per_second: Option<NonZeroU64>) -> Pace {
+    pub(crate) fn new(bytes_per_second: Option<NonZeroU64>) -> Pace {
         Pace { bytes_per_second, next: None }
     }
 
     /// Waits until a chunk of `bytes`, ready at `now`, may be sent. `sleep` returns the time at which it woke.
-    pub fn wait(&mut self, bytes: usize, now: Instant, mut sleep: impl FnMut(Duration) -> Instant) {
+    pub(crate) fn wait(&mut self, bytes: usize, now: Instant, mut sleep: impl FnMut(Duration) -> Instant) {
         let Some(rate) = self.bytes_per_second else { return };
         let interval = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
         // If sending has fallen behind the schedule, make up for at most `WAKEUP_TOLERANCE`. So a stall is not followed

@@ -15,7 +15,7 @@ fn verdict(is_good: bool, body: Value) -> Verdict {
 }
 
 /// A server that is loading its data or has no quorum counts as live, because a restart would not help it.
-pub async fn live(State(control): State<Control>) -> Verdict {
+pub(crate) async fn live(State(control): State<Control>) -> Verdict {
     let (is_live, reason) = match control.machines.survey(SurveyKind::Totals).await {
         Ok(_) => (true, "every executor responds".to_owned()),
         Err(why) => (why == Unanswered::Starting, why.to_string()),
@@ -23,7 +23,7 @@ pub async fn live(State(control): State<Control>) -> Verdict {
     verdict(is_live, json!({ "live": is_live, "reason": reason }))
 }
 
-pub async fn ready(State(control): State<Control>) -> Verdict {
+pub(crate) async fn ready(State(control): State<Control>) -> Verdict {
     let report = match control.machines.survey(SurveyKind::Totals).await {
         Ok(report) => report,
         Err(why) => {
@@ -36,7 +36,7 @@ pub async fn ready(State(control): State<Control>) -> Verdict {
     verdict(is_ready, json!({ "ready": is_ready, "reason": reason, "role": replica.server_state, "zxid": zxid }))
 }
 
-pub async fn ready_as_keeper(State(control): State<Control>) -> Verdict {
+pub(crate) async fn ready_as_keeper(State(control): State<Control>) -> Verdict {
     let report = control.machines.survey(SurveyKind::Totals).await.ok();
     let role = report.filter(|report| readiness(&report.replica).0).map(|report| report.replica.server_state);
     let details = json!({ "role": role.unwrap_or("unknown"), "hasLeader": role.is_some() });

@@ -17,7 +17,7 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
 /// Lets one command run at a time.
 #[derive(Clone, Default)]
-pub struct RateLimiter(Arc<Mutex<Attempts>>);
+pub(crate) struct RateLimiter(Arc<Mutex<Attempts>>);
 
 #[derive(Default)]
 struct Attempts {
@@ -41,7 +41,7 @@ impl Attempts {
 }
 
 /// The right to run one attempt. Dropping it records the attempt, as a failure unless `has_succeeded` was set.
-pub struct Permit {
+pub(crate) struct Permit {
     attempts: OwnedMutexGuard<Attempts>,
     started_at: Instant,
     interval: Duration,
@@ -60,7 +60,7 @@ impl RateLimiter {
     /// Starts an attempt, or returns a message that says why the caller must wait. `interval` is the minimum time
     /// between the starts of successful attempts. The super user passes zero: its attempt is neither delayed by the
     /// interval nor recorded, but still cannot overlap with another attempt.
-    pub async fn acquire(&self, interval: Duration) -> Result<Permit, String> {
+    pub(crate) async fn acquire(&self, interval: Duration) -> Result<Permit, String> {
         // The thread that has just sent a snapshot may need a moment to release the lock.
         let attempts = timeout(Duration::from_secs(1), self.0.clone().lock_owned()).await;
         let attempts = attempts.map_err(|_| "The same command is still running for another caller")?;

@@ -14,8 +14,8 @@ use ringkeeper_state::access::{AccessRules, Action, Enforcer, Recorded, Refusal,
 use ringkeeper_state::tree::ZnodeKind;
 use ringkeeper_wire::base::{Perms, limits, path};
 
-use crate::compute;
 use crate::access::{CallerAccess, Recording};
+use crate::compute;
 use crate::visibility::prefix;
 use crate::{Control, Failure};
 

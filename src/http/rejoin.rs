@@ -11,16 +11,16 @@ use super::access::Recording;
 use super::{Control, Failure};
 
 #[derive(serde::Deserialize)]
-pub struct RejoinQuery {
+pub(crate) struct RejoinQuery {
     server: i64,
 }
 
-pub fn to_json(missing: Option<MissingWrites>) -> Value {
+pub(crate) fn to_json(missing: Option<MissingWrites>) -> Value {
     missing.map(|it| json!({ "after": it.after.to_string(), "through": it.through.to_string() })).into()
 }
 
 /// Another member than `server` changes nothing, and answers with its own id.
-pub async fn run(
+pub(crate) async fn run(
     State(control): State<Control>,
     Query(query): Query<RejoinQuery>,
     request: Parts,

@@ -52,7 +52,7 @@ pub static ROUTES: &[Route] = &[
     admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions after ?after=ZXID; needs an operator"),
 ];
 
-pub fn router(purpose: Purpose, control: &Control) -> Router {
+pub(crate) fn router(purpose: Purpose, control: &Control) -> Router {
     let routes = ROUTES.iter().filter(|route| route.is_on_every_port || purpose == Purpose::Admin);
     let router = routes.fold(Router::new(), |router, route| router.route(route.path, (route.handler)()));
     let router = if purpose == Purpose::Admin { router.fallback(commands::serve) } else { router };

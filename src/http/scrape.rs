@@ -18,7 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::{Control, Failure};
 
 /// The state that is kept from one scrape to the next.
-pub struct Scrapes {
+pub(crate) struct Scrapes {
     exporter: Mutex<Exporter>,
     started: Instant,
     /// `started`, as Unix time.
@@ -26,7 +26,7 @@ pub struct Scrapes {
 }
 
 impl Scrapes {
-    pub fn new(config: &HttpConfig) -> Scrapes {
+    pub(crate) fn new(config: &HttpConfig) -> Scrapes {
         Scrapes {
             exporter: Mutex::new(Exporter::new(config.counters_end_with_total)),
             started: Instant::now(),
@@ -35,7 +35,7 @@ impl Scrapes {
     }
 }
 
-pub async fn metrics(State(control): State<Control>) -> Result<impl IntoResponse, Failure> {
+pub(crate) async fn metrics(State(control): State<Control>) -> Result<impl IntoResponse, Failure> {
     let ratios = znode_ratios(&control).await?;
     let report = control.machines.survey(SurveyKind::Metrics).await?;
     let scrapes = &control.scrapes;

@@ -27,7 +27,7 @@ pub async fn slow_requests(machines: &Machines) -> Result<Vec<SlowRequest>, Unan
 }
 
 /// A request is listed without its path if the caller may not see that path.
-pub async fn list(State(control): State<Control>, request: Parts) -> Result<Json<Vec<SlowRequest>>, Failure> {
+pub(crate) async fn list(State(control): State<Control>, request: Parts) -> Result<Json<Vec<SlowRequest>>, Failure> {
     let mut requests = slow_requests(&control.machines).await?;
     if control.unrestricted_access(&request).is_some() {
         return Ok(Json(requests));

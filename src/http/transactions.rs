@@ -56,7 +56,7 @@ const BOOKMARKS_MAX: usize = 16;
 /// The name of this request in the audit log.
 const AUDIT_OPERATION: &str = "transactions";
 
-pub struct Readers {
+pub(crate) struct Readers {
     permits: Arc<Semaphore>,
     /// Where the last answers ended, so that the next ones need not read their segment from its beginning.
     bookmarks: Mutex<VecDeque<(Reader, BatchPosition)>>,
@@ -141,7 +141,7 @@ struct After {
     checksum: bool,
 }
 
-pub async fn list(State(control): State<Control>, request: Parts) -> Result<Response, CodedFailure> {
+pub(crate) async fn list(State(control): State<Control>, request: Parts) -> Result<Response, CodedFailure> {
     let address = match admit(&request, &control).await {
         Ok(address) => address,
         Err(failure) => {

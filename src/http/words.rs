@@ -74,7 +74,7 @@ impl Worker {
 }
 
 /// Runs `work` on a worker thread only for a long list, so that health checks never wait for a free worker.
-pub async fn offload_if_long<T: Send + 'static>(lines: u64, work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn offload_if_long<T: Send + 'static>(lines: u64, work: impl FnOnce() -> T + Send + 'static) -> T {
     if lines <= SHORT_LIST_LINES { work() } else { aside(work).await }
 }
 

@@ -17,9 +17,9 @@ pub mod evidence;
 pub mod http;
 pub mod refusals;
 pub mod roll;
+mod slow;
 pub mod time_flags;
 pub mod undialable;
-mod slow;
 
 pub use args::{ConnectArgs, LoginArgs};
 pub use slow::SlowRequest;

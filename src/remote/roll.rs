@@ -131,4 +131,3 @@ pub fn client_address(member: &Member, usual_port: u16, is_tls: bool) -> PeerAdd
     let host = configured.map(|it| it.host).filter(|host| !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()));
     PeerAddress { host: host.unwrap_or_else(|| member.addresses[0].host.clone()), port }
 }
-

@@ -11,4 +11,3 @@ pub fn run(mut command: BenchCommand) -> Outcome {
     let interrupt_message = format!("the znodes of this run stay: {removals} deletes them");
     with_interrupt_message(&interrupt_message, || ringkeeper_bench::run_command(command)).or_code("RK1401")
 }
-

@@ -6,11 +6,10 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::service::give_secrets;
 use ringkeeper_auth::tls::{Authority, Holder};
 use ringkeeper_sys::errln;
-use crate::service::give_secrets;
 use ringkeeper_wire::base::saved;
-
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct CertArgs {

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use crate::error::{CommandError, Form, Outcome};
 use ringkeeper_auth::tls::{Context, unlike_java};
 use ringkeeper_config::assemble::assemble_all;
 use ringkeeper_config::thread_plan::ThreadPlan;
@@ -17,13 +18,11 @@ use ringkeeper_server::{DataDirs, IoBackend, check_directories};
 use ringkeeper_state::journal::PROGRESS_FILE;
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_sys::{errln, gssapi, outln, output};
-use crate::error::{CommandError, Form, Outcome};
 use rustix::fs::Access;
 
 use ringkeeper_wire::base::{Acl, Perms};
 
 use super::kerberos;
-use crate::error::Outcome;
 use crate::serve::ServeArgs;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -413,8 +412,7 @@ fn rule_lines(config: &Config) -> Vec<String> {
         format!("{}:{name}:{}", id.scheme, Perms::letters(*perms))
     };
     let access = &config.access;
-    let mut lines =
-        Vec::from_iter(access.rules.as_ref().map(|_| format!("access mode: {}", access.mode.name())));
+    let mut lines = Vec::from_iter(access.rules.as_ref().map(|_| format!("access mode: {}", access.mode.name())));
     for (file, rules) in [("access", &access.rules), ("candidate", &access.candidate_rules)] {
         let Some(rules) = rules else { continue };
         lines.extend(rules.users().map(|users| format!("{file} users: {:?}", Vec::from_iter(users.keys()))));
@@ -424,4 +422,3 @@ fn rule_lines(config: &Config) -> Vec<String> {
     }
     lines
 }
-

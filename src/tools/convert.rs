@@ -107,4 +107,3 @@ pub(crate) fn with_ttl_hint(error: CommandError) -> CommandError {
         _ => error,
     }
 }
-

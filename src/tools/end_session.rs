@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use ringkeeper_client::{Error, Options};
-use ringkeeper_remote::{http};
+use ringkeeper_remote::http;
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::SessionId;
 use serde::Deserialize;

@@ -4,12 +4,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use crate::error::{CommandError, Outcome};
 use clap::Args;
 use ringkeeper_auth::tls::{Context, PeerKind, Settings};
 use ringkeeper_client::Options;
 use ringkeeper_config::{Config, ConfigError, HttpPort, Request};
 use ringkeeper_sys::{errln, outln};
-use crate::error::{CommandError, Outcome};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(5);

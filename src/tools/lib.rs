@@ -5,25 +5,25 @@
 pub mod access;
 mod admin;
 pub mod adopt;
+pub mod backup;
 pub mod bench;
 pub mod cert;
 pub mod check;
 pub mod container;
 pub mod convert;
-pub mod health;
-pub mod serve;
-pub mod super_user;
-pub mod tune;
-mod huge_pages;
-mod kerberos;
-pub mod backup;
 pub mod end_session;
 pub mod error;
+pub mod health;
 pub mod history;
+mod huge_pages;
+mod kerberos;
 pub mod operate;
+pub mod serve;
 pub mod service;
 pub mod shell;
 pub mod status;
+pub mod super_user;
+pub mod tune;
 
 /// Advice that is appended to an error when an admin port does not answer.
 pub const OPEN_ADMIN_PORT: &str = "The admin port is off if the server has admin.enableServer=false. To open it \
@@ -47,4 +47,3 @@ fn new_secret() -> String {
 fn seconds_now() -> i64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64)
 }
-

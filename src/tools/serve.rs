@@ -112,7 +112,6 @@ pub fn run(request: Request, follow_log_level: fn(&Config)) -> Outcome {
     })
 }
 
-
 /// Logs the notices and warnings from loading the configuration.
 fn log_notices(notices: &[ConfigNotice]) {
     for notice in notices {

@@ -74,7 +74,8 @@ fn line_to_append(zoo_cfg: &Path, digest: impl Fn(DigestAlg) -> String) -> Resul
         // Parse the file with the line appended, to verify that a server would read the new setting.
         None if value_in(&[&bytes, text.as_bytes()].concat(), KEY) == Some(wanted) => Ok(text),
         None => {
-            let why = saved::encoding(&bytes).unwrap_or("ends in a continued line");
+            let why =
+                saved::byte_order_mark(&bytes).map_or("ends in a continued line".to_owned(), |mark| mark.to_string());
             Err(format!(
                 "{name} {why}, so no line can be added: run this command without that file, and add the printed line by hand"
             ))

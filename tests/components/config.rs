@@ -106,7 +106,8 @@ fn the_defaults_of_the_table_are_the_defaults_of_the_structs() {
     let (written, silent) = (good(&text), good(""));
     assert_eq!(warnings(&written), Vec::<String>::new());
     assert_eq!(written.refusals, vec![]);
-    assert_eq!(written.server, silent.server);
+    assert_eq!((written.access, written.history), (silent.access, silent.history));
+    assert_eq!(written.http.backup_bytes_per_second, silent.http.backup_bytes_per_second);
     assert_eq!(
         (written.client, written.auth, written.znode, written.journal, written.cores, written.quorum),
         (silent.client, silent.auth, silent.znode, silent.journal, silent.cores, silent.quorum)

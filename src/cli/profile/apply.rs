@@ -11,8 +11,8 @@ use std::net::ToSocketAddrs;
 use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
-use ringkeeper_client::{parse_address};
-use ringkeeper_remote::{http};
+use ringkeeper_client::parse_address;
+use ringkeeper_remote::http;
 use ringkeeper_sys::errln;
 
 use super::file::{Entry, KEYS, Key, Profile, REQUIRED_KEYS};

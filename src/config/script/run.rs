@@ -168,8 +168,8 @@ impl<'a> Run<'a> {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(Ok(false)),
             read => read.map_err(|error| Err(self.uncertainty(&format!("the file cannot be read ({error})"))))?,
         };
-        if let Some(odd_encoding) = saved::encoding(&bytes).or(bytes.contains(&b'\r').then_some("has carriage returns"))
-        {
+        let mark = saved::byte_order_mark(&bytes).map(|mark| mark.to_string());
+        if let Some(odd_encoding) = mark.or(bytes.contains(&b'\r').then(|| "has carriage returns".to_owned())) {
             self.warn(&format!(
                 "the file {odd_encoding}, which a shell would misread; ringkeeper reads it as intended"
             ));

@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use ringkeeper_config::Config;
 use ringkeeper_config::history_files::HistoryFiles;
+use ringkeeper_history::{Bounds, Files, Folder, Source, Stored, committed, earlier, upkeep};
 use ringkeeper_http::HistoryBounds;
 use ringkeeper_http::Machines;
-use ringkeeper_history::{Bounds, Files, Folder, Source, Stored, committed, earlier, upkeep};
 use ringkeeper_state::journal::{Reach, SegmentId, Standing};
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::WallMs;

@@ -5,9 +5,9 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use ringkeeper_config::{Config, ConsoleMode, HttpPort};
-use ringkeeper_http::{HttpListener, Keys, ListWords, Machines, Purpose};
 use ringkeeper_console::Effective;
 use ringkeeper_http::HistoryBounds;
+use ringkeeper_http::{HttpListener, Keys, ListWords, Machines, Purpose};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
 

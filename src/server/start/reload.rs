@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request, access};
-use ringkeeper_http::{Machines, Unanswered};
 use ringkeeper_console::Effective;
 use ringkeeper_http::HistoryBounds;
+use ringkeeper_http::{Machines, Unanswered};
 
 use super::configure::{access_files, replica_settings, shard_settings};
 use super::drift::Drift;

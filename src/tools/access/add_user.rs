@@ -17,7 +17,7 @@ use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 const ALGORITHM_KEY: &str = "DigestAuthenticationProvider.digestAlg";
 
 #[derive(Debug, Args)]
-pub struct AddUserArgs {
+pub(super) struct AddUserArgs {
     /// The access file; created with mode 600 if it does not exist.
     file: PathBuf,
 
@@ -33,7 +33,7 @@ pub struct AddUserArgs {
     config: Option<PathBuf>,
 }
 
-pub fn run(args: &AddUserArgs) -> Result<(), String> {
+pub(super) fn run(args: &AddUserArgs) -> Result<(), String> {
     let (name, file_name) = (&args.name, args.file.display());
     check_user_name(name).map_err(|remedy| format!("the user's name is invalid; {remedy}"))?;
     let algorithm = args.config.as_deref().map(algorithm_of).transpose()?.unwrap_or_default();

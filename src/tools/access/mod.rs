@@ -9,8 +9,8 @@ mod refusals;
 mod suggest;
 
 use refusals::{RefusalsArgs, refusals};
+use ringkeeper_client::Options;
 use ringkeeper_client::at_once;
-use ringkeeper_client::{Options};
 use ringkeeper_remote::{ConnectArgs, http};
 use serde::de::DeserializeOwned;
 use suggest::{SuggestArgs, suggest};

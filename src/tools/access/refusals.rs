@@ -15,7 +15,7 @@ const PATHS_SHOWN: usize = 4;
 #[command(
     after_help = "Exit codes: 0 all members are included, 1 a member could not be asked or has no rules, 2 wrong usage."
 )]
-pub struct RefusalsArgs {
+pub(super) struct RefusalsArgs {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
@@ -24,7 +24,7 @@ pub struct RefusalsArgs {
     members: Members,
 }
 
-pub fn refusals(args: &RefusalsArgs) -> Outcome {
+pub(super) fn refusals(args: &RefusalsArgs) -> Outcome {
     let out = Output::new(Some(Format::Table));
     let table = EnsembleTable::of(args.members.ask("/access/refusals").map_err(|why| fail(2, &why))?);
     if args.json { out.json(&serde_json::json!(table)) } else { print(out, &table) }.map_err(unwritten)?;

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, ToSocketAddrs};
 
-use ringkeeper_remote::http::Sender;
 use ringkeeper_client::{Error, Options, parse_address};
-use ringkeeper_remote::{http};
 use ringkeeper_history::json::parse_hex;
+use ringkeeper_remote::http;
+use ringkeeper_remote::http::Sender;
 use ringkeeper_state::mail::MissingWrites;
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_sys::socket_owner;

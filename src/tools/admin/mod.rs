@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(crate) use identity::{AdminAddress, Identity, missing_writes, replace_wildcard_host};
 use ringkeeper_client::at_once;
 use ringkeeper_client::{Error, Options};
-use ringkeeper_remote::{http};
+use ringkeeper_remote::http;
 use ringkeeper_wire::base::PeerAddress;
 pub(crate) use same_ensemble::{check_same_ensemble, check_without_session};
 

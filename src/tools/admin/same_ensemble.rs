@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use ringkeeper_client::{Client, Options};
-use ringkeeper_remote::{http};
+use ringkeeper_remote::http;
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::PeerAddress;
 

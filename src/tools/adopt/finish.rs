@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::error::CommandError;
 use ringkeeper_client::Answer;
 use ringkeeper_config::Config;
 use ringkeeper_sys::layout::HOW_TO_MOVE;
 use ringkeeper_sys::outln;
-use crate::error::CommandError;
 use ringkeeper_wire::base::Zxid;
 
 use super::account::Account;

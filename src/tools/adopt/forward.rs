@@ -7,12 +7,12 @@
 use std::process::Command;
 use std::time::Duration;
 
+use crate::error::CommandError;
 use ringkeeper_client::Answer;
 use ringkeeper_config::{Config, Request};
 use ringkeeper_convert::blocker;
 use ringkeeper_convert::running::{self, Running};
 use ringkeeper_sys::{errln, outln};
-use crate::error::CommandError;
 use ringkeeper_wire::base::Zxid;
 use rustix::process::{Pid, Signal, kill_process};
 

@@ -5,11 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::error::{CommandError, Outcome};
 use ringkeeper_config::keys::{self, Origin};
 use ringkeeper_config::{
     Config, Machine, Outside, Place, Request, Role, Setting, assemble, properties, replace_settings, value_in,
 };
-use crate::error::{CommandError, Outcome};
 
 use super::flags::{Flags, absolute_file};
 use super::probe::Probe;

@@ -46,11 +46,11 @@ mod version;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
+use crate::error::{Explain, Outcome};
 use clap::Args;
 pub(crate) use disks::configured as configured_dirs;
 use host::Host;
 use ringkeeper_config::{Machine, jvm};
-use crate::error::{Explain, Outcome};
 
 #[derive(Clone, Debug, Args)]
 pub struct AdoptArgs {

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
+use crate::error::CommandError;
 use ringkeeper_config::{Config, Machine, Place, jvm};
 use ringkeeper_convert::Holdings;
 use ringkeeper_sys::{out, outln};
-use crate::error::CommandError;
 use ringkeeper_wire::base::PeerAddress;
 
 use super::flags::is_setting;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use clap::{Args, FromArgMatches};
 use ringkeeper_client::Answer;
 use ringkeeper_client::{Client, Error, Options};
-use ringkeeper_remote::{ConnectArgs};
 use ringkeeper_config::Config;
+use ringkeeper_remote::ConnectArgs;
 use ringkeeper_sys::outln;
 use ringkeeper_wire::base::{ErrorCode, Zxid};
 

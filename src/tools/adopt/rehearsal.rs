@@ -3,12 +3,12 @@
 
 use std::fs;
 
+use crate::error::CommandError;
 use ringkeeper_config::Config;
 use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_convert::{ImportOptions, rehearse_import};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_sys::{errln, outln};
-use crate::error::CommandError;
 
 use super::host::Host;
 use super::{Outcome, at};

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringkeeper_client::Options;
-use ringkeeper_remote::codes::Code;
-use ringkeeper_remote::http::{self, Transfer};
 use ringkeeper_client::at_once;
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::upwards;
 use ringkeeper_machines::replica::RestoreLimits;
+use ringkeeper_remote::codes::Code;
+use ringkeeper_remote::http::{self, Transfer};
 use ringkeeper_wire::base::{Zxid, path};
 
 use super::contents::Contents;

@@ -6,11 +6,11 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use crate::error::{CommandError, Outcome};
 use ringkeeper_config::assemble::assemble_all;
 use ringkeeper_config::environment::{Places, Written};
 use ringkeeper_config::{ConfigError, ConfigErrorKind, Machine, Outside, Request, access};
 use ringkeeper_state::tree::auth::DigestAlg;
-use crate::error::{CommandError, Outcome};
 
 const ZOO_CFG: &str = "/conf/zoo.cfg";
 

@@ -4,11 +4,11 @@
 use std::fs;
 use std::path::Path;
 
+use crate::error::Outcome;
+use crate::operate::{self, DetachArgs};
 use ringkeeper_config::environment::Written;
 use ringkeeper_config::{properties, rewrite, value_in};
 use ringkeeper_sys::outln;
-use crate::error::Outcome;
-use crate::operate::{self, DetachArgs};
 use ringkeeper_zab::Member;
 
 use super::layout::Layout;

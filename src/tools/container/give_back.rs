@@ -5,10 +5,10 @@
 
 use std::path::PathBuf;
 
+use crate::error::{CommandError, Outcome};
 use ringkeeper_convert::{ExportOptions, Holdings, Volume};
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::{errln, outln};
-use crate::error::{CommandError, Outcome};
 
 use super::layout::Layout;
 use crate::adopt::configured_dirs;

@@ -32,8 +32,9 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use commands::{connection, own_zoo_cfg};
-pub(crate) use copied::detach;
+use crate::error::{CommandError, Explain, Form, Outcome};
+pub use commands::{connection, own_zoo_cfg};
+pub use copied::detach;
 use layout::Layout;
 use ringkeeper_config::environment::{Environment, Written};
 use ringkeeper_config::thread_plan::{DEFAULT_SHARDS_MAX, names_cpus};
@@ -42,7 +43,6 @@ use ringkeeper_convert::{ConvertError, ExportOptions, Holdings, ImportOptions, T
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_sys::layout::check_roles;
-use crate::error::{CommandError, Explain, Form, Outcome};
 use ringkeeper_wire::base::saved;
 use volumes::{Lifetime, Volumes};
 

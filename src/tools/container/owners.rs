@@ -9,11 +9,11 @@ use std::os::unix::fs::MetadataExt;
 use std::thread;
 use std::time::Duration;
 
+use crate::error::{CommandError, Outcome};
 use ringkeeper_auth::sasl::User;
 use ringkeeper_client::{Client, Error, Login, Options};
 use ringkeeper_config::Config;
 use ringkeeper_state::access::{AccessMode, Action, Requester};
-use crate::error::{CommandError, Outcome};
 use ringkeeper_wire::base::{Acl, ErrorCode, Id, Perms};
 
 use super::write;

@@ -9,8 +9,8 @@ use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringkeeper_auth::tls::{self, Authority, Holder};
-use ringkeeper_remote::http::Transfer;
 use ringkeeper_client::{Options, open_store, read_password};
+use ringkeeper_remote::http::Transfer;
 use ringkeeper_sys::outln;
 use serde_json::Value;
 

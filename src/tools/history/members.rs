@@ -11,13 +11,13 @@
 use std::cell::OnceCell;
 use std::rc::Rc;
 
-use ringkeeper_remote::codes::{Code, Coded};
 use ringkeeper_client::{Client, Options};
 use ringkeeper_history::answers::{Changes, Known, LastAccident, Op, Past, Reversals, Selection, Stretch};
 use ringkeeper_history::caveats::{Caveat, CaveatCode};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::records::Record;
 use ringkeeper_history::{AccidentQuery, LIMIT_MAX, Query};
+use ringkeeper_remote::codes::{Code, Coded};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::Zxid;
 use serde::de::DeserializeOwned;

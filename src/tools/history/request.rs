@@ -3,10 +3,10 @@
 use std::io::{self, BufReader, ErrorKind, Read};
 use std::time::Duration;
 
-use ringkeeper_remote::codes::{self, Code, Coded};
-use ringkeeper_remote::http::{self, Otherwise, Sender, Transfer};
 use ringkeeper_client::{Error, Options};
 use ringkeeper_history::records::{CONTENT_TYPE, Record};
+use ringkeeper_remote::codes::{self, Code, Coded};
+use ringkeeper_remote::http::{self, Otherwise, Sender, Transfer};
 use serde::de::DeserializeOwned;
 
 use super::source::unreadable;

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ringkeeper_remote::ConnectArgs;
 use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Changes, Known, Past};
 use ringkeeper_history::moment::Moment;
+use ringkeeper_remote::ConnectArgs;
 use ringkeeper_wire::base::WallMs;
 
 use super::members::Members;

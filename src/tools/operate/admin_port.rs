@@ -1,8 +1,8 @@
 //! The `--admin` option of operator commands, and helpers that send a request to one or several admin ports.
 
 use clap::Args;
+use ringkeeper_client::Options;
 use ringkeeper_remote::codes::Coded;
-use ringkeeper_client::{Options};
 use ringkeeper_remote::{ConnectArgs, http};
 use ringkeeper_sys::errln;
 use serde_json::Value;

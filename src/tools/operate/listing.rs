@@ -2,7 +2,7 @@
 
 use ringkeeper_client::Error;
 use ringkeeper_client::{Answer, at_once};
-use ringkeeper_remote::roll::{Roll};
+use ringkeeper_remote::roll::Roll;
 use ringkeeper_sys::outln;
 use ringkeeper_wire::base::ErrorCode;
 use serde_json::json;

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use ringkeeper_client::{Answer};
-use ringkeeper_remote::roll::{Roll, client_address};
+use ringkeeper_client::Answer;
 use ringkeeper_client::{Error, Options, Reconfig};
-use ringkeeper_remote::{ConnectArgs};
+use ringkeeper_remote::ConnectArgs;
+use ringkeeper_remote::roll::{Roll, client_address};
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::{ErrorCode, ServerId};
 use ringkeeper_zab::{Member, View};

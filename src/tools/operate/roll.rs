@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use ringkeeper_remote::http::is_on_this_host;
 use ringkeeper_client::{Answer, at_once};
+use ringkeeper_client::{Client, Error, Options};
+use ringkeeper_remote::http::is_on_this_host;
 use ringkeeper_remote::roll::{Roll, certificate_problems, client_address};
 use ringkeeper_remote::undialable::Undialable;
-use ringkeeper_client::{Client, Error, Options};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
 

@@ -6,8 +6,8 @@
 //!
 //! A server is *listed* if it is in the current member list.
 
-use ringkeeper_client::{Answer};
-use ringkeeper_remote::roll::{Roll};
+use ringkeeper_client::Answer;
+use ringkeeper_remote::roll::Roll;
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_zab::{Member, View};
 

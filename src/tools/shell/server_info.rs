@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringkeeper_client::{at_once};
-use ringkeeper_remote::roll::{client_address};
+use ringkeeper_client::at_once;
 use ringkeeper_client::{Error, Options};
-use ringkeeper_remote::{http};
+use ringkeeper_remote::http;
+use ringkeeper_remote::roll::client_address;
 use ringkeeper_wire::base::PeerAddress;
 use ringkeeper_zab::View;
 use serde::Deserialize;

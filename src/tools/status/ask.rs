@@ -5,10 +5,10 @@ use std::net::ToSocketAddrs;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use ringkeeper_remote::http::Sender;
 use ringkeeper_client::Answer;
 use ringkeeper_client::{Client, Error, Options, field, why_no_answer};
-use ringkeeper_remote::{http};
+use ringkeeper_remote::http;
+use ringkeeper_remote::http::Sender;
 use ringkeeper_wire::base::{ErrorCode, PeerAddress};
 use ringkeeper_zab::View;
 use serde_json::Value;

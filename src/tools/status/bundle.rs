@@ -8,9 +8,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use ringkeeper_client::Options;
-use ringkeeper_remote::http::{Otherwise, Sender};
 use ringkeeper_client::{Answer, at_once};
 use ringkeeper_config::keys::Key;
+use ringkeeper_remote::http::{Otherwise, Sender};
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::WallMs;
 use serde_json::{Value, json};

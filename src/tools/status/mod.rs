@@ -20,8 +20,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use ringkeeper_client::{Options};
-use ringkeeper_remote::{ConnectArgs};
+use ringkeeper_client::Options;
+use ringkeeper_remote::ConnectArgs;
 use ringkeeper_sys::{errln, output};
 
 use self::observe::Observed;

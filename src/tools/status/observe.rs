@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::ToSocketAddrs;
 use std::sync::Mutex;
 
-use ringkeeper_remote::http::{Otherwise, Sender};
 use ringkeeper_client::{Answer, at_once};
+use ringkeeper_client::{Error, Options};
+use ringkeeper_remote::http::{Otherwise, Sender};
 use ringkeeper_remote::roll::{Roll, certificate_problems, client_address};
 use ringkeeper_remote::undialable::Undialable;
-use ringkeeper_client::{Error, Options};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
 use serde_json::Value;

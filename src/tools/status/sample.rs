@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use ringkeeper_remote::http::{Sender, Transfer};
 use ringkeeper_client::at_once;
 use ringkeeper_client::{Error, Options};
-use ringkeeper_remote::{ConnectArgs};
+use ringkeeper_remote::ConnectArgs;
+use ringkeeper_remote::http::{Sender, Transfer};
 use ringkeeper_sys::layout::OURS;
 use ringkeeper_wire::base::PeerAddress;
 

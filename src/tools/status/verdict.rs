@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_auth::tls::CERTIFICATE;
+use ringkeeper_client::Answer;
 use ringkeeper_client::Error;
-use ringkeeper_client::{Answer};
-use ringkeeper_remote::roll::{Roll};
+use ringkeeper_remote::roll::Roll;
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::phrases::{
     ACCESS_RULES, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, SET_ASIDE, SET_ASIDE_ADVICE,

@@ -31,13 +31,13 @@ mod tests;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::error::Outcome;
+use crate::status::sample::{SampleArgs, sample};
 use clap::Args;
 use fragment::Fragment;
 use host::{Host, Root};
 use ringkeeper_config::{Config, ConfigError, Place, Request, Setting, access};
 use ringkeeper_sys::out;
-use crate::error::Outcome;
-use crate::status::sample::{SampleArgs, sample};
 
 #[derive(Clone, Debug, Args)]
 #[command(mut_arg("connect_timeout", |arg| arg.default_value("3s").help("How long a member has to answer")))]

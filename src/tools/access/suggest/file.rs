@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringkeeper_remote::evidence::Evidence;
 use ringkeeper_config::access::{rule_hiding_config, write};
+use ringkeeper_remote::evidence::Evidence;
 use ringkeeper_wire::base::Acl;
 
 use super::grants::Suggestion;

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 use std::net::{IpAddr, Ipv4Addr};
 
-use ringkeeper_remote::evidence::{Evidence, Rules, Znode};
 use ringkeeper_config::access::write::quoted;
+use ringkeeper_remote::evidence::{Evidence, Rules, Znode};
 use ringkeeper_state::access::{AccessRules, Action, Requester};
 use ringkeeper_wire::base::{Acl, Id, Perms, path};
 

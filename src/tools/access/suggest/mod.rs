@@ -13,9 +13,9 @@ mod subtrees;
 mod tests;
 mod uses;
 
+use ringkeeper_config::access::FILE_BYTES_MAX;
 use ringkeeper_remote::evidence::Evidence;
 use ringkeeper_remote::http::lacks_route;
-use ringkeeper_config::access::FILE_BYTES_MAX;
 
 use super::{Answers, Members, fail, member_name, unwritten};
 use crate::error::Outcome;
@@ -25,12 +25,12 @@ use crate::shell::text::{plural, sanitize};
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "The output contains password hashes, so save it where only you can read it.\n\n\
     Exit codes: 0 all members are included, 1 a member is missing or nothing can be suggested, 2 wrong usage.")]
-pub struct SuggestArgs {
+pub(super) struct SuggestArgs {
     #[command(flatten)]
     members: Members,
 }
 
-pub fn suggest(args: &SuggestArgs) -> Outcome {
+pub(super) fn suggest(args: &SuggestArgs) -> Outcome {
     let answers = args.members.ask("/access/evidence").map_err(|why| fail(2, &why))?;
     let (evidence, missing) = combine(answers).map_err(|why| fail(1, &sanitize(&why, "")))?;
     let suggestion = grants::suggest(&evidence);

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use ringkeeper_config::access::parse;
 use ringkeeper_remote::evidence::{Evidence, Row, Rules, Znode};
 use ringkeeper_remote::refusals::PathRow;
-use ringkeeper_config::access::parse;
 use ringkeeper_state::access::Action::{self, *};
 use ringkeeper_state::access::{AccessMode, AccessRules, Enforcer, Requester};
 use ringkeeper_state::tree::auth::{AuthRules, DigestAlg, digest_id};

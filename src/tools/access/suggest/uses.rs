@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use ringkeeper_remote::evidence::{Evidence, Row};
 use ringkeeper_config::access::write;
+use ringkeeper_remote::evidence::{Evidence, Row};
 use ringkeeper_state::access::Action;
 use ringkeeper_wire::base::{Acl, Id, Perms, path};
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use clap::Args;
 use ringkeeper_client::{Answer, at_once};
-use ringkeeper_remote::roll::{Roll};
 use ringkeeper_client::{Error, Options};
-use ringkeeper_remote::{http};
+use ringkeeper_remote::http;
+use ringkeeper_remote::roll::Roll;
 use ringkeeper_sys::outln;
 use ringkeeper_wire::base::{ErrorCode, PeerAddress};
 use ringkeeper_zab::Member;
