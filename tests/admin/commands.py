@@ -1,7 +1,7 @@
 """The commands of the AdminServer beside those of Apache ZooKeeper 3.9.5, after the same requests of a client.
 
 Every field must be in both answers, with the same type and, unless it is a measurement, the same value. Ports, directories and
-session ids are replaced by their meaning first. tests/parity/differences.md has the exceptions.
+session ids are replaced by their meaning first. deploy/manual/differences.md has the exceptions.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ MEASURED = """*latency *.uptime *.established *.timestamp *.last_response_time *
 EXACT = [f"monitor.{name}" for name in """command error server_state peer_state znode_count ephemerals_count watch_count global_sessions
     local_sessions num_alive_connections approximate_data_size quorum_size learners synced_followers synced_observers pending_syncs
     synced_non_voting_followers observer_master_id max_proposal_size min_proposal_size sum_app_read_per_namespace""".split()]
-ROWS = re.findall(r"^\| J-0\d \|([^|]*)", (servers.REPOSITORY / "tests/parity/differences.md").read_text(), re.M)
+ROWS = re.findall(r"^\| J-0\d \|([^|]*)", (servers.REPOSITORY / "deploy/manual/differences.md").read_text(), re.M)
 DECLARED = re.findall("`(.*?)`", "".join(ROWS))
 
 

@@ -79,10 +79,10 @@ fn no_link_is_dead() {
 #[test]
 fn dead_links_are_told_from_live_ones() {
     let page = root().join("tuning/tuning.md");
-    for link in ["scaling.md", "../deploy", "#the-engine", "../deploy/limits.md#the-console"] {
+    for link in ["scaling.md", "../deploy", "#the-engine", "../deploy/manual/limits.md#the-console"] {
         assert!(is_alive(&page, link), "{link}");
     }
-    for link in ["nothing.md", "#nothing", "../deploy/limits.md#the-engine", "../.."] {
+    for link in ["nothing.md", "#nothing", "../deploy/manual/limits.md#the-engine", "../.."] {
         assert!(!is_alive(&page, link), "{link}");
     }
     assert_eq!(links("[a](a.md) ![b](b.png) `[c](c.md)` <https://example.org/d.md>"), ["a.md", "b.png"]);

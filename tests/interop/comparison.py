@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import servers
 
-DIFFERENCES = servers.REPOSITORY / "tests/parity/differences.md"
+DIFFERENCES = servers.REPOSITORY / "deploy/manual/differences.md"
 
 
 def parser(description):

@@ -6,12 +6,6 @@ const EMBEDDED_PAGES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/pag
 const ALERTS: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/alerts.rs"));
 pub(super) const CODES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/codes.rs"));
 
-/// Pages whose files are outside `deploy/manual`.
-const EXTERNAL_PAGES: &[(&str, &str)] = &[
-    ("limits", include_str!("../../../deploy/limits.md")),
-    ("differences", include_str!("../../../tests/parity/differences.md")),
-];
-
 /// Topics of earlier releases, and the pages that contain them now.
 pub(super) const MERGED: &[(&str, &str)] = &[
     ("elections", "faults"),
@@ -75,8 +69,7 @@ pub(super) fn with_merged() -> Vec<(&'static str, String)> {
 
 /// Every topic with its page.
 pub(super) fn all() -> Vec<(&'static str, String)> {
-    let written =
-        EMBEDDED_PAGES.iter().chain(ALERTS).chain(EXTERNAL_PAGES).map(|(name, text)| (*name, (*text).to_owned()));
+    let written = EMBEDDED_PAGES.iter().chain(ALERTS).map(|(name, text)| (*name, (*text).to_owned()));
     written.chain(reference::pages()).chain([("codes", codes()), ("tuning", tuning())]).collect()
 }
 
