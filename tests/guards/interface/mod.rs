@@ -9,6 +9,7 @@ mod help;
 mod json_errors;
 mod served;
 mod settings;
+mod status_fields;
 #[path = "../../blackbox/support/mod.rs"]
 mod support;
 
