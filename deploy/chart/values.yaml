@@ -27,7 +27,7 @@ minServerId: 1
 scaling:
   # When replicaCount changes, add or remove members by dynamic reconfiguration, without restarting the other members.
   enabled: true
-  # The current number of members. Needed only for images before 0.4, if the chart is rendered without access to the cluster.
+  # The current number of members. If 0, the chart reads it from the cluster. Without access to the cluster, the Jobs find it themselves.
   from: 0
   # A Secret with the password of the user `super` under the key `password`. If empty, the chart creates the Secret.
   existingSecret: ""

@@ -77,13 +77,11 @@ def old_names_count():
 def new_names_count():
     with cluster_with() as flags:
         objects = rendered(*flags, "-f", HERE / "values/everything.yaml")
-        job = rendered(*flags, "-f", HERE / "values/everything.yaml", "--set=image.tag=0.3.0")["Job-shrink"]["spec"]["template"]["spec"]
     container, variables = member(objects)
     passwords = {key: base64.b64decode(value) for key, value in objects["Secret-client-auth"]["data"].items()}
     same((variables["ZOO_SNAPCOUNT"], "1000000"), (variables["ZOO_MAX_CLIENT_CNXNS"], "0"), (variables["ZOO_TICK_TIME"], "500"),
          (variables["ZOO_CFG_EXTRA"], "request_throttle_max_requests=2000000"), (len(variables), len(container["env"])),
          ("lifecycle" in container, True), (passwords["server-password"].split(b",")[1], passwords["client-password"]),
-         ([step["command"][-2:] for step in job["initContainers"] + job["containers"]], [["remove", "14"], ["remove", "13"]]),
          (objects["ServiceMonitor"]["spec"]["selector"]["matchLabels"].items() <= objects["Service-metrics"]["metadata"]["labels"].items(), True),
          (objects["PrometheusRule"]["spec"]["groups"][:-1], yaml.safe_load((CHART / "files/alerts.yaml").read_text())["groups"]),
          (objects["ConfigMap-dashboard"]["data"]["ringkeeper.json"], (CHART / "files/dashboard.json").read_text()))
@@ -224,6 +222,7 @@ def rendered_jobs_run_again_and_keep_the_log_of_a_failure():
 def what_cannot_work_is_refused():
     for values, words in {"podManagementPolicy=OrderedReady": "must be Parallel", "persistence.existingClaim=one": "cannot share",
                           "stopDelaySeconds=20s": "whole number", "stopDelaySeconds=-1": "whole number",
+                          "image.tag=0.6.0": "raise image.tag", "image.tag=v0.5": "raise image.tag",
                           "tls.quorum.enabled=true": "needs existingSecret", "service.disableBaseClientPort=true": "no port",
                           "service.tls.client_enable=true": "TLS would be off", "allowAnonymousLogin=false": "needs auth",
                           "scaling.enabled=false,scaling.from=5": "one at a time", "scaling.enabled=false,scaling.from=1": "cannot grow"}.items():
@@ -288,13 +287,6 @@ def a_published_chart_names_its_image_unless_the_values_name_another():
         same((set(re.findall(r" image: (\S+)", run("helm", "template", "zk", chart, "--set", values))), {f"{name}:{VERSION}"}))
 
 
-def a_rollback_to_0_4_finds_the_count_that_it_cannot_change():
-    data = rendered("--set", "replicaCount=3,settings.sessionRequireClientSASLAuth=true")["ConfigMap-members"]["data"]
-    same((data.get("fixedCount"), "3-members"))
-    with cluster_with() as flags:
-        expect("fixedCount" in str(rendered(*flags, "--set", "image.tag=0.4.0")["Job-count"]), "the hook of that image is not guarded")
-
-
 def flux_is_not_asked_for_the_log_of_a_hook():
     same(("hook-output-log-policy" in str(rendered()), True),
          ("hook-output-log-policy" in str(rendered("--api-versions=helm.toolkit.fluxcd.io/v2")), False))
@@ -333,6 +325,6 @@ def checks():
                      what_would_not_roll_is_refused, a_new_user_leaves_the_other_passwords, the_hook_accepts_what_works,
                      no_job_needs_a_login_that_is_refused, jobs_log_in_as_the_client_where_sasl_is_required, the_names_of_0_4_0_count,
                      only_a_change_of_members_waits_for_them, a_job_runs_wherever_a_member_can, rendered_jobs_run_again_and_keep_the_log_of_a_failure,
-                     a_published_chart_names_its_image_unless_the_values_name_another, a_rollback_to_0_4_finds_the_count_that_it_cannot_change,
+                     a_published_chart_names_its_image_unless_the_values_name_another,
                      flux_is_not_asked_for_the_log_of_a_hook, restricted_egress_reaches_the_dns_of_openshift,
                      the_manuals_rollback_to_bitnami_is_valid)

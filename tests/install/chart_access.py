@@ -78,7 +78,7 @@ def mistakes_are_refused_before_a_pod_is_touched():
         "access.mode=report,access.users=null,access.subtrees=null": "applies only",
         "access.subtrees./a=null": "must be a list",
         "access.existingSecret=mine": "whole file",
-        "image.tag=0.5.0": "would ignore",
+        "image.tag=0.5.0": "raise image.tag",
     }.items():
         said = run("helm", "template", CHART, "-f", VALUES, f"--set={values}", fails=True)
         expect(words in said and "sesame" not in said, f"{values}: {said}")
@@ -135,18 +135,15 @@ def mistakes_in_the_candidate_are_refused_before_a_pod_is_touched():
         "access.candidate.subtrees./a/*={world:anyone:r}": "not a wildcard",
         "access.candidate.existingSecret=mine": "access.candidate.existingSecret holds the whole file",
         "access.mode=report": "applies only",
-        "image.tag=0.6.0": "before 0.7",
-        "image.tag=v0.5": "before 0.7",
     }.items():
         said = run("helm", "template", CHART, OBSERVING, f"--set={values}", fails=True)
         expect(words in said and "sesame" not in said, f"{values}: {said}")
     for values, words in {
         "access.candidate=yes": "must be a map",
-        "access.candidate.existingSecret=mine,image.tag=0.6.0": "before 0.7",
+        "access.candidate.existingSecret=mine,image.tag=0.6.0": "raise image.tag",
     }.items():
         said = run("helm", "template", CHART, f"--set={values}", fails=True)
         expect(words in said, f"{values}: {said}")
-    expect(file_of(with_rules("image.tag=0.6.0")), "an image of 0.6 gets no rules")
     expect(file_of(rendered(OBSERVING, "--set=image.tag=0.10.0"), "access-candidate"), "a later image gets no candidate")
     with running("replicaCount=1") as flags:
         said = run("helm", "template", "zk", CHART, *flags, "--set=access.candidate.existingSecret=none", fails=True)
@@ -176,11 +173,7 @@ def each_version_of_a_file_has_a_secret_that_no_tool_prunes():
             (notes["argocd.argoproj.io/sync-options"], "Prune=false"),
             (notes["kustomize.toolkit.fluxcd.io/prune"], "disabled"),
         )
-    objects = with_rules()
-    same((mounted(with_rules("access.mode=report")), mounted(objects)))
-    # Pods of chart 0.6.0 may exist, and mount this one.
-    fixed = objects["Secret-access"]
-    same((fixed["data"], objects[mounted(objects)]["data"]), (fixed["metadata"]["annotations"], {"argocd.argoproj.io/hook": "Skip"}))
+    same((mounted(with_rules("access.mode=report")), mounted(with_rules())))
 
 
 def helm_deletes_only_its_own_unused_rules_after_a_finished_rollout():
@@ -195,10 +188,9 @@ def helm_deletes_only_its_own_unused_rules_after_a_finished_rollout():
 
     with cluster_with() as flags:
         live = with_rules("backup.schedule=", *flags)
-    expect("Secret-access" not in live, "a new release has the Secret of chart 0.6.0")
     in_use = mounted(live).removeprefix("Secret")
-    earlier = {"-access", "-access-0000000a", "-access-candidate-0000000b"}
-    secrets = {it: secret(it, component="zookeeper" if it == "-access" else "access") for it in earlier | {in_use}}
+    earlier = {"-access-0000000a", "-access-candidate-0000000b"}
+    secrets = {it: secret(it) for it in earlier | {in_use}}
     foreign = secret("-access-0000000c", release="other"), secret("-access-0000000d", component="mine"), secret("-access-mine")
     finished = {"observedGeneration": 2, "replicas": 3, "updatedReplicas": 3, "currentRevision": "b", "updateRevision": "b"}
     for status, strategy, values, unused in [

@@ -51,9 +51,9 @@ Sorts the Secrets with earlier rules that Helm has made for this release. Withou
 {{- $volumes := dig "spec" "template" "spec" "volumes" list $d.set | toJson -}}
 {{- range (lookup "v1" "Secret" $d.namespace "").items -}}
   {{- $name := .metadata.name -}}
-  {{- $isOurs := and (regexMatch (printf "^%s-access((-candidate)?-[0-9a-f]{8})?$" (regexQuoteMeta $d.name)) $name)
+  {{- $isOurs := and (regexMatch (printf "^%s-access(-candidate)?-[0-9a-f]{8}$" (regexQuoteMeta $d.name)) $name)
     (eq (dig "annotations" "meta.helm.sh/release-name" "" .metadata) $.Release.Name)
-    (has (dig "labels" "app.kubernetes.io/component" "" .metadata) (list "access" "zookeeper")) -}}
+    (eq (dig "labels" "app.kubernetes.io/component" "" .metadata) "access") -}}
   {{- if and $isOurs (not (has $name (list $d.access.secret $d.candidate.secret))) -}}
     {{- if and $isRolledOut (not (contains (quote $name) $volumes)) }}{{ $unused = append $unused $name -}}
     {{- else }}{{ $_ := set $needed $name (dig "data" "access.toml" "" . | b64dec) }}{{ end -}}
@@ -73,15 +73,10 @@ Sorts the Secrets with earlier rules that Helm has made for this release. Withou
   {{- fail (printf "access.candidate.%s is unknown: use users, subtrees or existingSecret." .) -}}
 {{- end -}}
 {{- $hasRules := or $given.existingSecret $given.users $given.subtrees -}}
-{{- $hasCandidate := or $candidate.existingSecret $candidate.users $candidate.subtrees -}}
 {{- if not (has $given.mode (list "enforce" "report")) -}}
   {{- fail "access.mode must be enforce or report." -}}
 {{- else if and (eq $given.mode "report") (not $hasRules) -}}
   {{- fail "access.mode applies only to access.users, access.subtrees or access.existingSecret. For another file, set ringkeeper.accessMode." -}}
-{{- else if and $hasCandidate (regexMatch `^v?0\.[1-6]($|[^0-9])` (toString .image.tag)) -}}
-  {{- fail "An image before 0.7 would ignore access.candidate: raise image.tag." -}}
-{{- else if and $hasRules (regexMatch `^v?0\.[1-5]($|[^0-9])` (toString .image.tag)) -}}
-  {{- fail "An image before 0.6 would ignore the access rules: raise image.tag." -}}
 {{- end -}}
 {{- include "ringkeeper.checkAccessFile" (list "access" $given) -}}
 {{- include "ringkeeper.checkAccessFile" (list "access.candidate" $candidate) -}}

@@ -3,7 +3,7 @@
 {{- $v := .Values }}{{ $d := $v.derived }}{{ $ports := $v.containerPorts -}}
 {{- /* The probes need the AdminServer, and flags count beside your own zoo.cfg, too. */ -}}
 {{- $session := ternary " -Dringkeeper.sessionSecretFile=/session/secret" "" (ne $d.sessionSecret "") -}}
-{{- $delay := ternary "" (printf " -Dringkeeper.stopDelayMs=%d" $d.stopDelayMs) $d.isOldImage -}}
+{{- $delay := printf " -Dringkeeper.stopDelayMs=%d" $d.stopDelayMs -}}
 {{- $plain := dict
   "JVMFLAGS" (printf "-Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=%v%s%s %s" $ports.adminServer $session $delay ($v.jvmFlags | default "") | trim)
   "RINGKEEPER_FIRST_ID" $v.minServerId

@@ -80,7 +80,7 @@ helpers off its node, and a helper could take the place of a member. The other r
 {{- end -}}
 
 {{/*
-A pod of an earlier chart keeps its rule until it is replaced, which happens after the hooks. This finds the members that repel the Jobs.
+A pod of Bitnami's chart keeps its rule until it is replaced, which happens after the hooks. This finds the members that repel the Jobs.
 `revisions` identifies them. `place` has the fields that put a hook on the node of one, preferably a ready one.
 Only the scheduler enforces anti-affinity, so a pod that names its node can keep all its labels.
 */}}

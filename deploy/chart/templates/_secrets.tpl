@@ -26,7 +26,7 @@ With a cluster to ask, Helm follows the recipe, and keeps what the cluster has. 
     {{- $_ := set $all $store.passwords (dict "data" $data) -}}
   {{- end -}}
 {{- end -}}
-{{- if or $d.asksCluster $d.isOldImage -}}
+{{- if $d.asksCluster -}}
   {{- range $name, $secret := $all }}{{ include "ringkeeper.fill" (list $secret (lookup "v1" "Secret" $d.namespace $name)) }}{{ end -}}
 {{- end -}}
 {{- $_ := set $d "secrets" $all -}}

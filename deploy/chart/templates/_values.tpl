@@ -45,7 +45,7 @@ and puts what follows from them into .Values.derived.
 {{- with .rollingUpdatePartition }}{{ $_ = set $.updateStrategy "rollingUpdate" (dict "partition" (int .)) }}{{ end -}}
 {{- end -}}
 
-{{/* With --reuse-values Helm takes the defaults of the earlier chart, which lacks these. */}}
+{{/* With --reuse-values Helm keeps the defaults that it stored at the first installation, which may lack these. */}}
 {{- define "ringkeeper.newValues" -}}
 {{- $_ := merge . (dict "diagnosticMode" (dict) "backup" (dict "keep" 14 "size" "8Gi") "access" (dict "mode" "enforce")) -}}
 {{- range list .tls.quorum .auth.quorum }}{{ $_ = merge . (dict "mode" "require") }}{{ end -}}
@@ -70,7 +70,6 @@ and puts what follows from them into .Values.derived.
   {{- $_ := set . "image" (set (omit .image "tag" "digest") "repository" "ringkeeper") -}}
 {{- end -}}
 {{- $_ := set .derived "ignored" $ignored -}}
-{{- $_ = set .derived "isOldImage" (regexMatch `^v?0\.[123]($|[^0-9])` (toString .image.tag)) -}}
 {{- end -}}
 
 {{- define "ringkeeper.names" -}}
@@ -164,7 +163,7 @@ cannot find each other when the third stops. With TLS or SASL one stop must: tho
 {{- end -}}
 {{- $d := .derived }}{{ $hooks := .lifecycleHooks | default dict -}}
 {{- $forDns := ternary 32 15 (not (empty (or .tls.quorum.enabled .auth.quorum.enabled))) -}}
-{{- $hasHook := and $d.scalesAsSuper (not $d.isOldImage) (kindIs "map" $hooks) (not $hooks.preStop) -}}
+{{- $hasHook := and $d.scalesAsSuper (kindIs "map" $hooks) (not $hooks.preStop) -}}
 {{- /* `kubectl apply` starts the Job that removes members while their pods already stop. */ -}}
 {{- $delay := include "ringkeeper.text" .stopDelaySeconds | default (ternary (ternary 5 15 $d.asksCluster) $forDns $hasHook) -}}
 {{- $_ := set $d "stopDelayMs" (min (mul $delay 1000) (mul .terminationGracePeriodSeconds 500)) -}}
@@ -228,8 +227,8 @@ the next rendering will find it again.
   {{- fail "allowAnonymousLogin=false needs auth.client.enabled." -}}
 {{- else if and (or .configuration .existingConfigmap) .settings -}}
   {{- fail "Your own zoo.cfg wins over `settings`: write them into it." -}}
-{{- else if and .derived.isOldImage (or .diagnosticMode.enabled .backup.schedule) -}}
-  {{- fail "diagnosticMode and backup need an image of 0.4 or later: raise image.tag." -}}
+{{- else if regexMatch `^v?0\.[1-6]($|[^0-9])` (toString .image.tag) -}}
+  {{- fail "This chart needs an image of 0.7 or later: raise image.tag." -}}
 {{- else if and .diagnosticMode.enabled .derived.set (not .persistence.enabled) -}}
   {{- fail "Without persistence, diagnosticMode would erase the data: it replaces every pod while none serves." -}}
 {{- else if and .backup.schedule (not (regexMatch "^@|^\\s*(\\S+\\s+){4}\\S+\\s*$" .backup.schedule)) -}}

@@ -2,9 +2,6 @@
 {{- /* The earlier files that pods may need stay in the manifest: Helm 3 refuses a rollback to an existing object that the manifest lacks. */}}
 {{- $files := deepCopy $d.neededAccess }}
 {{- range list $d.access $d.candidate }}{{ if .text }}{{ $_ := set $files .secret .text }}{{ end }}{{ end }}
-{{- /* The pods of chart 0.6.0 mount this name. Without a cluster to ask, they may exist, and their rules are unknown. */}}
-{{- $fixedName := print $d.name "-access" }}
-{{- if and $d.access.text (not $d.asksCluster) (ne (toString $d.candidate.secret) $fixedName) }}{{ $_ := set $files $fixedName $d.access.text }}{{ end }}
 {{- /* No tool may prune a file when the values change, because it cannot tell whether a pod still needs it. */}}
 {{- $kept := dict "helm.sh/resource-policy" "keep" "kustomize.toolkit.fluxcd.io/prune" "disabled"
   "argocd.argoproj.io/sync-options" "Prune=false" "argocd.argoproj.io/compare-options" "IgnoreExtraneous" }}
@@ -12,13 +9,8 @@
 ---
 apiVersion: v1
 kind: Secret
-{{- if eq $name $fixedName }}
-{{- /* Argo CD then neither creates, changes nor prunes it. */}}
-{{ include "ringkeeper.metadata" (list $ (dict "name" $name "annotations" (dict "argocd.argoproj.io/hook" "Skip"))) }}
-{{- else }}
 {{ include "ringkeeper.metadata" (list $ (dict "name" $name "component" "access" "annotations" $kept)) }}
 immutable: true
-{{- end }}
 data:
   access.toml: {{ b64enc $text | quote }}
 {{- end }}

@@ -14,10 +14,6 @@ data:
   # A Job that is tried again must take the newest list.
   lines: {{ include "ringkeeper.lines" . | quote }}
   {{- end }}
-  {{- if and $d.reconfig (not $d.scalesAsSuper) }}
-  # Only for rollbacks to a chart or image of 0.4, whose hook takes a refused login for an outage and would lose the quorum.
-  fixedCount: {{ $d.count }}-members
-  {{- end }}
   {{- if $v.diagnosticMode.enabled }}
   # Waiting pods serve once this key is gone. Otherwise the first replaced pod would find no quorum, and stop the rollout.
   diagnostic: "true"

@@ -3,9 +3,7 @@
 {{- /* The chart's account may not exist when a hook runs, as before Argo CD's first installation. */}}
 {{- $pod := ternary (dict "serviceAccountName" "default") (dict) $v.serviceAccount.create }}
 {{- $members := print $d.name "-members" }}
-{{- $isImage04 := regexMatch `^v?0\.4($|[^0-9])` (toString $v.image.tag) }}
-{{- $shrinksBack := and $d.serves $d.reconfig (not $d.isOldImage) (or $d.scalesAsSuper (not $isImage04)) }}
-{{- if and $d.asksCluster $d.count (not (or $d.isOldImage $ownList $shrinksBack)) }}
+{{- if and $d.asksCluster $d.count (not (or $ownList (and $d.serves $d.reconfig))) }}
 {{- /* A rollback renders no check. This hook refuses one that needs a change of members which this revision cannot make. */}}
 {{- $counts := list (printf "%d-members/scaling-%v" $d.count $d.reconfig) }}
 {{- if or $d.reconfig $d.isLoneMember (gt (int $d.count) 1) }}
@@ -27,60 +25,47 @@
 {{- $member := list "member" "--timeout" (toString $v.scaling.timeoutSeconds) }}{{ $lines := include "ringkeeper.lines" . }}
 {{- $checks := list }}{{ $before := list }}{{ $beforeRollback := list }}{{ $after := list }}
 
-{{- if not $d.isOldImage }}
-  {{- /* The new image reads the new settings. Their Secrets may not exist yet, so what depends on logins is left out. */}}
-  {{- $variables := list (dict "name" "ZOO_SERVERS" "value" (include "ringkeeper.servers" .)) }}{{ $words := list "container" "check" }}
-  {{- range include "ringkeeper.wholeEnvironment" . | fromYamlArray }}
-    {{- $needsMore := or $v.extraEnvVarsCM $v.extraEnvVarsSecret (regexMatch "(?i)sasl|enforce|\\$\\(" (print .name .value)) }}
-    {{- if and .value (not $needsMore) (not (regexMatch "^ZOO_(SERVERS|ENABLE_.*AUTH)$|_FILE$" .name)) }}{{ $variables = append $variables . }}{{ end }}
-  {{- end }}
-  {{- if and (gt (int $d.count) 1) (not (or $v.configuration $v.existingConfigmap)) }}
-    {{- $running := dict "configMapKeyRef" (dict "name" $members "key" "links" "optional" true) }}
-    {{- $variables = append $variables (dict "name" "RUNNING_LINKS" "valueFrom" $running) }}
-    {{- range $tls := list 0 -1 1 }}{{ range list 0 -1 1 }}{{ $words = append $words (include "ringkeeper.links" (list $ $tls .)) }}{{ end }}{{ end }}
-  {{- end }}
-  {{- $isHidden := and (toJson (list $v.jvmFlags $v.extraEnvVars $v.settings) | contains "digestAlg") (not (toJson $variables | contains "digestAlg")) }}
-  {{- $isUnknown := or $isHidden $v.extraEnvVarsCM $v.extraEnvVarsSecret $v.configuration $v.existingConfigmap }}
-  {{- /* One step checks one access file, so the candidate has a step of its own. */}}
-  {{- range $name, $file := dict "check" $d.access "check-candidate" $d.candidate }}
-    {{- $rules := list }}
-    {{- /* Linux limits a variable to 128 KiB. */}}
-    {{- with $file.text }}{{ if lt (len .) 120000 }}
-      {{- if $isUnknown }}{{ $rules = list (dict "name" "DIGEST_ALGORITHM_IS_UNKNOWN" "value" "yes") }}{{ end }}
-      {{- $rules = append $rules (dict "name" "NEW_ACCESS_RULES" "value" (include "ringkeeper.accessWithoutHashes" .)) }}
-    {{- end }}{{ end }}
-    {{- if or $rules (eq $name "check") }}
-      {{- $checks = append $checks (dict "name" $name "words" $words "env" (concat $variables $rules)) }}
-    {{- end }}
+{{- /* The new image reads the new settings. Their Secrets may not exist yet, so what depends on logins is left out. */}}
+{{- $variables := list (dict "name" "ZOO_SERVERS" "value" (include "ringkeeper.servers" .)) }}{{ $words := list "container" "check" }}
+{{- range include "ringkeeper.wholeEnvironment" . | fromYamlArray }}
+  {{- $needsMore := or $v.extraEnvVarsCM $v.extraEnvVarsSecret (regexMatch "(?i)sasl|enforce|\\$\\(" (print .name .value)) }}
+  {{- if and .value (not $needsMore) (not (regexMatch "^ZOO_(SERVERS|ENABLE_.*AUTH)$|_FILE$" .name)) }}{{ $variables = append $variables . }}{{ end }}
+{{- end }}
+{{- if and (gt (int $d.count) 1) (not (or $v.configuration $v.existingConfigmap)) }}
+  {{- $running := dict "configMapKeyRef" (dict "name" $members "key" "links" "optional" true) }}
+  {{- $variables = append $variables (dict "name" "RUNNING_LINKS" "valueFrom" $running) }}
+  {{- range $tls := list 0 -1 1 }}{{ range list 0 -1 1 }}{{ $words = append $words (include "ringkeeper.links" (list $ $tls .)) }}{{ end }}{{ end }}
+{{- end }}
+{{- $isHidden := and (toJson (list $v.jvmFlags $v.extraEnvVars $v.settings) | contains "digestAlg") (not (toJson $variables | contains "digestAlg")) }}
+{{- $isUnknown := or $isHidden $v.extraEnvVarsCM $v.extraEnvVarsSecret $v.configuration $v.existingConfigmap }}
+{{- /* One step checks one access file, so the candidate has a step of its own. */}}
+{{- range $name, $file := dict "check" $d.access "check-candidate" $d.candidate }}
+  {{- $rules := list }}
+  {{- /* Linux limits a variable to 128 KiB. */}}
+  {{- with $file.text }}{{ if lt (len .) 120000 }}
+    {{- if $isUnknown }}{{ $rules = list (dict "name" "DIGEST_ALGORITHM_IS_UNKNOWN" "value" "yes") }}{{ end }}
+    {{- $rules = append $rules (dict "name" "NEW_ACCESS_RULES" "value" (include "ringkeeper.accessWithoutHashes" .)) }}
+  {{- end }}{{ end }}
+  {{- if or $rules (eq $name "check") }}
+    {{- $checks = append $checks (dict "name" $name "words" $words "env" (concat $variables $rules)) }}
   {{- end }}
 {{- end }}
 
-{{- if and $d.reconfig $d.isOldImage }}
-  {{- range untilStep (int $d.count) (int $d.from) 1 }}{{ $id := add . $v.minServerId | toString }}
-    {{- $before = prepend $before (dict "name" (print "remove-" $id) "words" (concat $member (list "remove" $id)) "env" $login) }}
-  {{- end }}
-  {{- range $at, $line := splitList " " $lines }}
-    {{- $after = append $after (dict "name" (print "add-" $at) "words" (concat $member (list "add" $line)) "env" $login) }}
-  {{- end }}
-{{- else if $d.reconfig }}
+{{- if $d.reconfig }}
   {{- $admins := list }}
   {{- range until (int $d.count) }}{{ $admins = append $admins (printf "%s-%d.%s:%v" $d.name . $d.domain $v.containerPorts.adminServer) }}{{ end }}
-  {{- $set := concat $member (list "set") (ternary (list) (list (print "--verify-at=" (join "," $admins))) $isImage04) }}
+  {{- $set := concat $member (list "set" (print "--verify-at=" (join "," $admins))) }}
   {{- /* Members leave before their pods go. If no pod goes, the hook asks nobody: an ensemble that is down must not block its repair. */}}
   {{- $remove := concat $set (list "--remove-only" $lines) }}
-  {{- $removeIfDue := append $remove (ternary "--if-serving" "--running-pods=$(PODS)" $isImage04) }}
+  {{- $removeIfDue := append $remove "--running-pods=$(PODS)" }}
   {{- $common := list $server (dict "name" "PODS" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "count" "optional" true))) }}
   {{- $oldUser := ternary (include "ringkeeper.asSuper" . | fromYamlArray) $user (eq $d.liveLogin "digest") }}
   {{- if or (gt $d.from $d.count) (not $d.asksCluster) }}
     {{- $variables := concat $common (include "ringkeeper.optionalLogin" $oldUser | fromYamlArray) }}
     {{- $before = list (dict "name" "remove" "words" (ternary $remove $removeIfDue (gt $d.from $d.count)) "env" $variables) }}
   {{- end }}
-  {{- if and $d.asksCluster $shrinksBack }}
+  {{- if $d.asksCluster }}
     {{- $beforeRollback = list (dict "name" "remove" "words" $removeIfDue "env" (concat $common (include "ringkeeper.optionalLogin" $user | fromYamlArray))) }}
-    {{- if $isImage04 }}
-      {{- $fixed := dict "name" "RUNNING_LINKS" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "fixedCount" "optional" true)) }}
-      {{- $beforeRollback = prepend $beforeRollback (dict "name" "count" "words" (list "container" "check" (printf "%d-members" $d.count)) "env" (list $fixed)) }}
-    {{- end }}
   {{- end }}
   {{- $variables := append $login (dict "name" "LINES" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "lines"))) }}
   {{- $after = list (dict "name" "set" "words" (append $set "$(LINES)") "env" $variables) }}
@@ -110,7 +95,7 @@
 {{- end }}
 {{- if not $d.asksCluster }}
 {{- /* For `kubectl apply`. So short a life could stall a sync of Argo CD. */}}
-{{ include "ringkeeper.job" (list $ (merge (dict "name" "members" "argoHook" "Skip" "vanishesAfter" (ternary 0 10 $d.isOldImage)) $job)) }}
+{{ include "ringkeeper.job" (list $ (merge (dict "name" "members" "argoHook" "Skip" "vanishesAfter" 10) $job)) }}
 {{- else if $d.scalesAsSuper }}
 {{- /* Helm waits for the members only where they may change. The Secret stays with the volumes of an earlier installation. */}}
 {{- $hooks := list "post-rollback" }}
