@@ -34,8 +34,7 @@ else:
     run("cargo", "fetch", "--locked", cwd=REPOSITORY)
     if any(argument.startswith("kubernetes") for argument in sys.argv[1:]):
         skips.need_for_step("install", "kubernetes")
-        for version in released.COMMITS:
-            os.environ[released.variable(version)] = released.binary(version)
+        os.environ["RINGKEEPER_OLD_BIN"] = released.binary(released.LAST)
     if any(argument.startswith("publishing") for argument in sys.argv[1:]):
         skips.need_for_step("install", "kubernetes", "publishing", "aarch64")
     if any(argument.startswith(("cross", "publishing")) for argument in sys.argv[1:]):

@@ -68,13 +68,10 @@ def main() -> None:
         audience = Audience(cluster, options.seed)
         wait_for_writes(cluster)
         roll(cluster, audience, new)
+        # The old binary is to read packed segments of the new one, too.
         with cluster.leader().connect() as client:
             while not all(has_packed(member) for member in cluster.members):
                 client.set("/data", b"")
-        # The way back that the manual gives.
-        for member in cluster.members:
-            member.settings += "ringkeeper.packJournal=false\n"
-        roll(cluster, audience, new)
         roll(cluster, audience, old)
         told = audience.judge()
         with cluster.leader().connect() as client:

@@ -2,7 +2,7 @@
 
     tests/python tests/soak/rehearsal [--seed N]
 
-It takes the binary from RINGKEEPER_BIN, and builds a release from git unless its variable names it: see tests/install/released.py.
+It takes the binary from RINGKEEPER_BIN, and builds the last release from git unless RINGKEEPER_OLD_BIN names it.
 The seed fixes the first server, the order of events and their victims, but not the timing. A failed run keeps its logs.
 """
 
@@ -30,14 +30,11 @@ def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30))
     parser.add_argument("--first", choices=["apache", "release", "build"], help="the first server [default: apache for an even seed]")
-    parser.add_argument("--release", choices=released.COMMITS, help="the release to begin on [default: the last, or as the seed says]")
     parser.add_argument("--stay", action="store_true", help="do not upgrade the release, and so put it to the test")
     parser.add_argument("--only", nargs="+", choices=programme.NAMES, metavar="EVENT", help=f"of: {' '.join(programme.NAMES)}")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    by_seed = "0.3.0" if options.seed % 4 == 3 and not options.stay else released.LAST
-    options.first = "release" if options.stay or options.release else options.first or ["apache", "release"][options.seed % 2]
-    options.release = options.release or by_seed
+    options.first = "release" if options.stay else options.first or ["apache", "release"][options.seed % 2]
     return options
 
 
@@ -46,7 +43,7 @@ def prepare(options, scratch):
     servers.install("system", "debian", "venv", "jars39", "chdb", "monitoring", "installing")
     datasets.copy("million", "apache39", scratch / "tree")
     if options.first == "release":
-        shutil.copy(released.binary(options.release), scratch / "ringkeeper")
+        shutil.copy(released.binary(released.LAST), scratch / "ringkeeper")
     subprocess.run(["javac", "-proc:none", "-cp", servers.classpath("apache39"), "-d", scratch, Path(__file__).with_name("Holder.java")],
                    check=True)
 
@@ -63,7 +60,7 @@ def main():
     servers.exit_on_signal()
     scratch = Path(tempfile.mkdtemp(prefix="ringkeeper-rehearsal-"))
     scratch.chmod(0o755)
-    first = f"release {options.release}" if options.first == "release" else options.first
+    first = f"release {released.LAST}" if options.first == "release" else options.first
     print(f"seed {options.seed}, beginning on {first}, in {scratch}", flush=True)
     binary = str(Path(servers.ringkeeper_binary()).resolve())
     variables = {"PATH": os.environ["PATH"], "BINARY": binary, "RINGKEEPER_BIN": binary, "RINGKEEPER_CACHE": str(servers.CACHE),

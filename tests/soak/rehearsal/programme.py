@@ -60,7 +60,7 @@ def begin(world, options):
         migration.from_apache(world)
     elif options.first == "release" and not options.stay:
         migration.from_release(world)
-    world.is_mixed = options.stay and options.release == "0.3.0"
+    world.is_mixed = False
     attempt(operations.start_backup, world, "current")
 
 

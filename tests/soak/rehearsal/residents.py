@@ -156,7 +156,7 @@ class Mortal(Resident):
             self.take_and_die()
             self.worked = -2 * self.pause
         elif self.epoch != self.client.last_zxid >> 32 and self.world.is_mixed:
-            self.worked = 0.0  # Leaders of Apache and of earlier releases restart the timeouts.
+            self.worked = 0.0  # Leaders of Apache restart the timeouts.
         elif self.ran_apache and not self.world.runs_apache:
             self.worked = 0.0  # The bound across epochs begins when the last Apache member has been replaced.
         elif self.worked > max(self.BOUND, self.ACROSS_EPOCHS) + self.MORE_BESIDE_APACHE * self.world.runs_apache:
