@@ -14,11 +14,8 @@ def written():
 
 def links_lead_somewhere_and_the_contents_have_every_page():
     pages = {page.name: page.read_text() for page in (written() / "html").iterdir()}
-    # A merged page is also written under its earlier name; the contents list it once.
-    merged = {"elections.html": "faults.html", "reconfig.html": "member.html", "inspect.html": "disks.html",
-              "ok-to-stop.html": "restart.html", "reload.html": "configuration.html"}
     for name, text in pages.items():
-        expect(f'href="{merged.get(name, name)}"' in pages["index.html"] + pages["alerts.html"], f"index.md lacks {name}")
+        expect(f'href="{name}"' in pages["index.html"] + pages["alerts.html"], f"index.md lacks {name}")
         for target, anchor in re.findall(r'href="(?!http)([^"#]*)#?([^"]*)"', text):
             found = pages.get(target or name)
             expect(found and (not anchor or f'id="{anchor}"' in found), f"{name} links to {target}#{anchor}")

@@ -16,7 +16,7 @@ pub(super) fn write(dir: &Path) -> io::Result<()> {
     for part in ["man1", "man7", "html"] {
         fs::create_dir_all(dir.join(part))?;
     }
-    for (topic, text) in pages::with_merged() {
+    for (topic, text) in pages::all() {
         fs::write(dir.join(format!("man7/ringkeeper-{topic}.7")), roff::render(topic, &blocks::parse(&text)))?;
         fs::write(dir.join(format!("html/{topic}.html")), html(topic, &text))?;
     }

@@ -20,35 +20,31 @@ impl Manual {
     }
 
     fn page(&self, topic: &str) -> Option<&Page> {
-        let named = |topic: &str| self.0.iter().find(|(name, _)| *name == topic);
-        named(topic).or_else(|| named(pages::MERGED.iter().find(|(old, _)| *old == topic)?.1))
+        self.0.iter().find(|(name, _)| *name == topic)
     }
 
     /// The texts for a topic; empty if there is no such topic. Looks in this order:
     ///
-    /// 1. A command or page with exactly this name. Nothing is added to it.
+    /// 1. A command or page with exactly this name. A command whose name is a keyword also gets that page.
     /// 2. A page for the word in lowercase or as a keyword, and entries in the reference pages.
     /// 3. Without such a page: subcommands, longer names, and sections or table rows of other pages.
     pub(super) fn find(&self, topic: &str) -> Vec<String> {
         let exact = |topic: &str| {
-            let heading = pages::MERGED_SECTIONS.iter().find(|(old, _)| *old == topic).map(|it| it.1);
-            let text = self.page(topic).map(|(name, page)| match heading.and_then(|it| section(page, it)) {
-                Some(part) => excerpt(name, &part),
-                None => for_terminal(page),
-            });
-            Vec::from_iter(usage(topic).into_iter().chain(text))
+            let page = self.page(topic).map(|(_, page)| for_terminal(page));
+            Vec::from_iter(usage(topic).into_iter().chain(page))
         };
         let (mut found, word) = (exact(topic), topic.to_lowercase());
+        let by_keyword = pages::for_keyword(&word).and_then(|name| self.page(name));
+        let by_keyword = by_keyword.map(|page| section_or_page(page, &word));
         if !found.is_empty() {
+            found.extend(by_keyword);
             return found;
         }
         let (reference_pages, other_pages): (Vec<_>, Vec<_>) =
             self.0.iter().partition(|(name, _)| REFERENCE_PAGES.contains(name));
         let part = |page: &Page| section(&page.1, topic).or_else(|| row(&page.1, topic));
         found.extend(exact(&word));
-        found.extend(
-            pages::for_keyword(&word).and_then(|name| self.page(name)).map(|page| section_or_page(page, &word)),
-        );
+        found.extend(by_keyword);
         let has_page = !found.is_empty();
         found.extend(reference_pages.into_iter().filter_map(part).map(|it| for_terminal(&it)));
         let commands = suggest::nested(&Cli::command(), |name| name == word);
@@ -152,18 +148,4 @@ fn row(page: &[Block], name: &str) -> Option<Vec<Block>> {
         let row = rows[1..].iter().find(|row| row[0].iter().any(|span| span.text.eq_ignore_ascii_case(name)))?;
         Some(vec![Block::Table(vec![rows[0].clone(), row.clone()])])
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_merged_page_shows_its_own_section() {
-        let manual = Manual::load();
-        for (topic, heading) in pages::MERGED_SECTIONS {
-            let text = manual.find(topic).pop().unwrap();
-            assert!(text.starts_with("From `ringkeeper help") && text.contains(heading), "{text}");
-        }
-    }
 }

@@ -6,39 +6,25 @@ const EMBEDDED_PAGES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/pag
 const ALERTS: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/alerts.rs"));
 pub(super) const CODES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/codes.rs"));
 
-/// Topics of earlier releases, and the pages that contain them now.
-pub(super) const MERGED: &[(&str, &str)] = &[
-    ("elections", "faults"),
-    ("inspect", "disks"),
-    ("ok-to-stop", "restart"),
-    ("reconfig", "member"),
-    ("reload", "configuration"),
-];
-
-/// The merged topics that are now one section of their page, with its heading.
-pub(super) const MERGED_SECTIONS: &[(&str, &str)] = &[
-    ("inspect", "Inspecting a data directory"),
-    ("ok-to-stop", "Checking whether a member can stop"),
-    ("reload", "Reloading settings"),
-];
-
 /// A page, and other words by which people ask for it.
 const KEYWORDS: &[(&str, &str)] = &[
     ("backup", "restore clone backups pitr"),
-    ("configuration", "config"),
+    ("configuration", "config reload"),
     ("containers", "docker podman"),
     ("deleted", "undelete"),
-    ("faults", "failover partition split-brain"),
+    ("disks", "inspect"),
+    ("faults", "elections failover partition split-brain"),
     ("from-zookeeper", "migrate migration"),
     ("glossary", "terminology vocabulary"),
     ("kubernetes", "k8s helm"),
     ("leaders", "membership"),
     ("locks", "lock recipe recipes mutex fencing"),
-    ("member", "add-node remove-node scale"),
+    ("member", "add-node reconfig remove-node scale"),
     ("model", "guarantees consistency acl acls noauth permissions znode kazoo curator"),
     ("monitoring", "prometheus grafana"),
     ("releases", "upgrade downgrade changelog"),
     ("replace-ca", "rotate rotation authority ca"),
+    ("restart", "ok-to-stop"),
     ("sasl", "authentication"),
     ("secure", "security hardening"),
     ("sessions", "session watch watches retry retries"),
@@ -55,16 +41,6 @@ pub(super) fn keywords_of(topic: &str) -> &'static str {
 
 pub(super) fn for_keyword(word: &str) -> Option<&'static str> {
     KEYWORDS.iter().find(|(_, words)| words.split(' ').any(|it| it == word)).map(|(name, _)| *name)
-}
-
-/// [`all`], and each merged page under its earlier name too, so that bookmarks and `man` still find it.
-pub(super) fn with_merged() -> Vec<(&'static str, String)> {
-    let mut pages = all();
-    for (old, new) in MERGED {
-        let page = pages.iter().find(|(name, _)| name == new).map(|(_, text)| (*old, text.clone()));
-        pages.extend(page);
-    }
-    pages
 }
 
 /// Every topic with its page.
@@ -112,10 +88,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_keyword_and_merged_topic_leads_to_a_page_and_hides_none() {
+    fn every_keyword_leads_to_a_page_and_hides_none() {
         let names = Vec::from_iter(all().into_iter().map(|(name, _)| name));
         let keywords = KEYWORDS.iter().flat_map(|(name, words)| words.split(' ').map(|word| (word, *name)));
-        for (word, name) in keywords.chain(MERGED.iter().copied()) {
+        for (word, name) in keywords {
             assert!(names.contains(&name) && !names.contains(&word), "{word} -> {name}");
         }
     }

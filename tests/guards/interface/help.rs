@@ -18,6 +18,8 @@ fn the_word_for_a_task_leads_to_its_page() {
         ("sessions", "watches"),
         ("model", "guarantees acl"),
         ("zkcli", "quota"),
+        ("faults", "elections"),
+        ("member", "reconfig"),
     ] {
         for word in words.split(' ') {
             let text = said(&format!("help {word}"), 0);
@@ -27,6 +29,19 @@ fn the_word_for_a_task_leads_to_its_page() {
         }
     }
     assert!(said("help get", 0).contains("Usage: ringkeeper shell cat"));
+}
+
+/// The release notes of 0.7.0 name these topics.
+#[test]
+fn a_topic_that_is_a_section_shows_that_section() {
+    for (topic, heading) in [
+        ("inspect", "Inspecting a data directory"),
+        ("ok-to-stop", "Checking whether a member can stop"),
+        ("reload", "Reloading settings"),
+    ] {
+        let text = said(&format!("help {topic}"), 0);
+        assert!(text.contains("From `ringkeeper help") && text.contains(heading), "{topic}: {text}");
+    }
 }
 
 #[test]

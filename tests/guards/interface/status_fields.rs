@@ -22,9 +22,11 @@ fn the_manual_has_every_field_of_status() {
     let closed = format!("127.0.0.1:{}", free_port());
     let output = ringkeeper().args(["status", "--json", "--server", &closed, "--admin", &closed]).output().unwrap();
     let status: Value = serde_json::from_slice(&output.stdout).unwrap();
-    for (title, object) in
-        [("field", &status), ("field of a member", &status["members"][0]), ("field of a finding", &status["findings"][0])]
-    {
+    for (title, object) in [
+        ("field", &status),
+        ("field of a member", &status["members"][0]),
+        ("field of a finding", &status["findings"][0]),
+    ] {
         let printed = BTreeSet::from_iter(object.as_object().expect(title).keys().map(String::as_str));
         assert_eq!(documented(title), printed, "{title}");
     }
