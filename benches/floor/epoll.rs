@@ -4,11 +4,10 @@
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
-use std::time::{Duration, Instant};
 
 use ringkeeper_bench::answers::Answers;
 use rustix::buffer::spare_capacity;
-use rustix::event::{Timespec, epoll};
+use rustix::event::epoll;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 
@@ -29,14 +28,14 @@ pub(super) const EVENTS_MAX: usize = 1024;
 pub(super) const SCRATCH_BYTES: usize = 64 << 10;
 
 /// Runs the event loop until an error occurs.
-pub(super) fn serve(listener: TcpListener, mut commit: Commit, answers: &Answers, spin: Duration) -> io::Result<()> {
+pub(super) fn serve(listener: TcpListener, mut commit: Commit, answers: &Answers) -> io::Result<()> {
     let epoll = create(&listener, commit.bell())?;
     let mut clients: Clients<OwnedFd> = Clients::new();
     let mut events = Vec::with_capacity(EVENTS_MAX);
     let mut scratch = vec![0; SCRATCH_BYTES];
     let mut dirty = Vec::new();
     loop {
-        wait(&epoll, &mut events, spin)?;
+        wait(&epoll, &mut events)?;
         for event in events.drain(..) {
             match event.data.u64() {
                 LISTENER => accept(&listener, &epoll, &mut clients)?,
@@ -80,24 +79,11 @@ pub(super) fn id(token: u64) -> Id {
     Id { slot: (token >> 32) as u32, generation: token as u32 }
 }
 
-/// Waits for events. Polls for the duration `spin` before blocking.
-pub(super) fn wait(epoll: &OwnedFd, events: &mut Vec<epoll::Event>, spin: Duration) -> io::Result<()> {
-    let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
-    let mut ask = |patience| match epoll::wait(epoll, spare_capacity(events), patience) {
-        Ok(count) => Ok(count > 0),
-        Err(Errno::INTR) => Ok(false),
-        Err(error) => Err(error),
-    };
-    if !spin.is_zero() {
-        let start = Instant::now();
-        while start.elapsed() < spin {
-            if ask(Some(&zero))? {
-                return Ok(());
-            }
-        }
+pub(super) fn wait(epoll: &OwnedFd, events: &mut Vec<epoll::Event>) -> io::Result<()> {
+    match epoll::wait(epoll, spare_capacity(events), None) {
+        Ok(_) | Err(Errno::INTR) => Ok(()),
+        Err(error) => Err(error.into()),
     }
-    ask(None)?;
-    Ok(())
 }
 
 pub(super) fn accept(listener: &TcpListener, epoll: &OwnedFd, clients: &mut Clients<OwnedFd>) -> io::Result<()> {

@@ -27,7 +27,6 @@ mod uring;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use ringkeeper_bench::answers::Answers;
 use socket2::SockRef;
@@ -53,9 +52,6 @@ pub(crate) struct FloorArgs {
     /// File to write to; an existing file is overwritten
     #[arg(long)]
     file: PathBuf,
-    /// Microseconds to look for work before sleeping
-    #[arg(long, default_value_t = 0)]
-    spin_us: u64,
     /// Serve as one of three members: a leader and two followers
     #[arg(long, value_enum, requires = "quorum_port")]
     role: Option<ensemble::Role>,
@@ -83,11 +79,10 @@ pub(crate) fn run(args: &FloorArgs) -> Result<(), String> {
     };
     let listener = listen().map_err(|e: std::io::Error| format!("port {}: {e}", args.port))?;
     let answers = Answers::new(VALUE_BYTES);
-    let spin = Duration::from_micros(args.spin_us);
     match (joined, args.engine) {
-        (Some(member), _) => member.serve(listener, disk, &answers, spin),
-        (None, Engine::Epoll) => epoll::serve(listener, commit::Commit::new(disk), &answers, spin),
-        (None, Engine::Uring) => uring::serve(listener, commit::Commit::new(disk), &answers, spin),
+        (Some(member), _) => member.serve(listener, disk, &answers),
+        (None, Engine::Epoll) => epoll::serve(listener, commit::Commit::new(disk), &answers),
+        (None, Engine::Uring) => uring::serve(listener, commit::Commit::new(disk), &answers),
     }
     .map_err(|e| format!("floor on {:?}: {e}", args.engine))
 }

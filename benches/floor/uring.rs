@@ -9,7 +9,6 @@
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::time::{Duration, Instant};
 
 use io_uring::types::Fd;
 use io_uring::{IoUring, cqueue, opcode, squeue};
@@ -61,7 +60,7 @@ struct Engine<'a> {
 }
 
 /// Runs the event loop until an error occurs.
-pub(super) fn serve(listener: TcpListener, commit: Commit, answers: &Answers, spin: Duration) -> io::Result<()> {
+pub(super) fn serve(listener: TcpListener, commit: Commit, answers: &Answers) -> io::Result<()> {
     let ring = ring()?;
     let mut engine = Engine {
         buffers: Buffers::register(&ring.submitter())?,
@@ -78,7 +77,7 @@ pub(super) fn serve(listener: TcpListener, commit: Commit, answers: &Answers, sp
     engine.await_bell()?;
     let mut completions = Vec::with_capacity(COMPLETIONS as usize);
     loop {
-        engine.wait(spin)?;
+        engine.wait()?;
         completions.extend(engine.ring.completion());
         engine.settle_sends(&completions)?;
         for completion in completions.drain(..) {
@@ -139,21 +138,8 @@ impl Engine<'_> {
         self.push(entry.user_data(user_data(RECEIVE, id)))
     }
 
-    /// Submits the queued entries and waits for a completion. Polls for the duration `spin` before blocking.
-    fn wait(&mut self, spin: Duration) -> io::Result<()> {
-        if !spin.is_zero() {
-            self.ring.submit()?;
-            let start = Instant::now();
-            while start.elapsed() < spin {
-                if !self.ring.completion().is_empty() {
-                    return Ok(());
-                }
-                if self.ring.submission().taskrun() {
-                    self.ring.submit()?;
-                }
-                std::hint::spin_loop();
-            }
-        }
+    /// Submits the queued entries and waits for a completion.
+    fn wait(&mut self) -> io::Result<()> {
         // Since Linux 6.13, a call that slept delivers one completion, and each further call about twenty.
         let mut wanted = 1;
         for _ in 0..ROUNDS {

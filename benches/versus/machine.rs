@@ -1,35 +1,16 @@
-//! Inspects the benchmark host: checks for required programs, describes the hardware, and reads CPU and memory use from
-//! /proc.
+//! Inspects the benchmark host: checks for required programs, describes the hardware, and reads CPU use from /proc.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use crate::options::Options;
 
-use crate::options::{Kind, Options};
-
-/// Checks for the required programs. The error lists the packages to install.
-pub(crate) fn require(kinds: &[Kind]) -> Result<(), String> {
-    let mut missing = Vec::new();
-    for tool in ["taskset", "setpriv"] {
-        if !is_in_path(tool) {
-            missing.push("util-linux");
-        }
-    }
-    if kinds.contains(&Kind::Apache) {
-        if !is_in_path("java") {
-            missing.push("default-jre-headless");
-        }
-        if !Path::new("/usr/share/java/zookeeper.jar").exists() {
-            missing.push("zookeeper");
-        }
-    }
-    missing.dedup();
-    if missing.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("missing; install with `apt-get install {}` (Debian or Ubuntu)", missing.join(" ")))
+/// Checks for the programs that start a server.
+pub(crate) fn require() -> Result<(), String> {
+    match is_in_path("taskset") && is_in_path("setpriv") {
+        true => Ok(()),
+        false => Err("taskset or setpriv is missing; install both with `apt-get install util-linux`".into()),
     }
 }
 
@@ -64,20 +45,6 @@ pub(crate) fn refuse_memory_file_system(dir: &Path) -> Result<(), String> {
     }
 }
 
-/// Raises the limit on open files to `count`, for this process and its children.
-pub(crate) fn allow_files(count: usize) -> Result<(), String> {
-    let (count, limit) = (count as u64, getrlimit(Resource::Nofile));
-    // `None` means unlimited.
-    if limit.current.is_none_or(|current| current >= count) {
-        return Ok(());
-    }
-    let maximum = limit.maximum.map(|maximum| maximum.max(count));
-    setrlimit(Resource::Nofile, Rlimit { current: Some(count), maximum }).map_err(|e| {
-        let limit = limit.maximum.unwrap_or_default();
-        format!("a process may open {limit} files, not {count} ({e}); raise that with `ulimit -Hn`, or be root")
-    })
-}
-
 /// Describes the CPU, memory, kernel and file system.
 pub(crate) fn hardware(options: &Options) -> Result<String, String> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
@@ -98,54 +65,6 @@ pub(crate) fn hardware(options: &Options) -> Result<String, String> {
         memory_kib as f64 * 1024.0 / 1e9,
         read("/proc/sys/kernel/osrelease").trim(),
     ))
-}
-
-/// Describes the hardware and the benchmark's setup, as Markdown.
-pub(crate) fn describe(options: &Options, kinds: &[Kind]) -> Result<String, String> {
-    let mut text = format!(
-        "{}; {} on CPU {}, generator on CPU {}; median of {} rounds of {} s, alternating.",
-        hardware(options)?,
-        if options.ensemble { "each ensemble of three servers" } else { "server" },
-        options.server_cpu,
-        options.bench_cpu,
-        options.rounds(),
-        options.duration().as_secs(),
-    );
-    if kinds.contains(&Kind::Apache) {
-        text += &format!(" Apache ZooKeeper {} on {}, {}.", apache_version(), java_version(), options.jvm);
-    }
-    if kinds.iter().any(|kind| kind.is_floor()) {
-        text += " The floor: constant answers, durable writes.";
-    }
-    if kinds.contains(&Kind::Ringkeeper) {
-        let built = options.bin.as_ref().map_or_else(this_build, |path| path.display().to_string());
-        let built = options.candidate_cmd.clone().unwrap_or(built);
-        text += &format!(" Candidate: {built}.");
-    }
-    if let Some(path) = &options.before {
-        text += &format!(" Before: {}.", path.display());
-    }
-    Ok(text + "\n")
-}
-
-/// Describes this build. Cargo does not expose the profile's name, so the binary's path is shown instead.
-fn this_build() -> String {
-    let binary = Path::new(crate::generator::binary());
-    let shown = binary.strip_prefix(env!("CARGO_MANIFEST_DIR")).unwrap_or(binary);
-    format!("ringkeeper {} ({})", env!("CARGO_PKG_VERSION"), shown.display())
-}
-
-/// Reads the version from the name of Debian's `zookeeper-VERSION.jar`.
-fn apache_version() -> String {
-    let names = fs::read_dir("/usr/share/java").into_iter().flatten().flatten();
-    names
-        .filter_map(|entry| {
-            let name = entry.file_name().into_string().ok()?;
-            let version = name.strip_prefix("zookeeper-")?.strip_suffix(".jar")?.to_string();
-            version.starts_with(|c: char| c.is_ascii_digit()).then_some(version)
-        })
-        .next()
-        .unwrap_or("of unknown version".into())
 }
 
 pub(crate) fn java_version() -> String {
@@ -200,14 +119,6 @@ pub(crate) fn thread_seconds(pids: &[u32], part: &str) -> f64 {
 /// Processor seconds that these processes have used.
 pub(crate) fn process_seconds(pids: &[u32]) -> f64 {
     pids.iter().filter_map(|pid| times(*pid)).map(|(own, _)| own).sum::<u64>() as f64 / 100.0
-}
-
-/// Resident bytes of a process (proc(5), `status`, VmRSS).
-pub(crate) fn resident_bytes(pid: u32) -> Result<u64, String> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).map_err(|e| format!("process {pid}: {e}"))?;
-    let kib =
-        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    Ok(kib.ok_or(format!("process {pid}: no VmRSS"))? * 1024)
 }
 
 fn numbers(line: &str) -> Vec<u64> {

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use crate::generator;
 use crate::options::{Kind, Options};
 use crate::server::{self, Manner, Server};
 
@@ -24,7 +25,7 @@ pub(crate) struct Party {
 
 impl fmt::Display for Party {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.kind, if self.servers[0].tls { " TLS" } else { "" })
+        self.kind.fmt(f)
     }
 }
 
@@ -58,12 +59,25 @@ impl Party {
         Ok(party)
     }
 
+    /// Starts and warms up a party of each kind. Standalone servers are returned paused.
+    pub(crate) fn start_warm(options: &Options, kinds: &[Kind], manner: &Manner) -> Result<Vec<Party>, String> {
+        let mut parties = Vec::new();
+        for kind in kinds {
+            let party = Party::start(options, *kind, manner)?;
+            eprintln!("versus: warming up {kind}");
+            generator::warm_up(options, &party)?;
+            party.rest()?;
+            parties.push(party);
+        }
+        Ok(parties)
+    }
+
     fn is_ensemble(&self) -> bool {
         self.servers.len() > 1
     }
 
     /// Waits until every server serves and, in an ensemble, one of them leads.
-    pub(crate) fn wait_until_it_serves(&mut self) -> Result<(), String> {
+    fn wait_until_it_serves(&mut self) -> Result<(), String> {
         for server in &mut self.servers {
             server.wait_until_it_serves()?;
         }
@@ -75,7 +89,7 @@ impl Party {
     }
 
     /// Waits for a leader, and returns its index in `servers`.
-    pub(crate) fn leader(&self) -> Result<usize, String> {
+    fn leader(&self) -> Result<usize, String> {
         if self.kind.is_floor() {
             return Ok(FLOOR_LEADER);
         }
@@ -91,12 +105,12 @@ impl Party {
         }
     }
 
-    /// The addresses of all servers, with the leader first or last. A load with one connection uses the first address.
-    pub(crate) fn addresses(&self, leader_last: bool) -> Result<String, String> {
+    /// The addresses of all servers, with the leader first. A load with one connection uses the first address.
+    pub(crate) fn addresses(&self) -> Result<String, String> {
         let mut addresses: Vec<String> = self.servers.iter().map(Server::address).collect();
         if self.is_ensemble() {
             let leader = addresses.remove(self.leader()?);
-            addresses.insert(if leader_last { addresses.len() } else { 0 }, leader);
+            addresses.insert(0, leader);
         }
         Ok(addresses.join(","))
     }
@@ -120,10 +134,5 @@ impl Party {
     /// Pauses a standalone server until its next measurement. Does nothing for an ensemble.
     pub(crate) fn rest(&self) -> Result<(), String> {
         if self.is_ensemble() { Ok(()) } else { self.servers[0].pause() }
-    }
-
-    /// Resident bytes of all servers together, as they are now.
-    pub(crate) fn resident_bytes(&self) -> Result<u64, String> {
-        self.pids().into_iter().map(crate::machine::resident_bytes).sum()
     }
 }

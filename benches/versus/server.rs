@@ -11,12 +11,8 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::options::{Kind, Options};
-use crate::{generator, scoreboard, tls};
+use crate::{generator, scoreboard};
 
-/// The class path with which Debian starts ZooKeeper.
-const APACHE_CLASS_PATH: &str = "/etc/zookeeper/conf:/usr/share/java/zookeeper.jar";
-/// Parts of Netty that TLS needs and Debian's class path lacks.
-const NETTY_CLASS_PATH: &str = ":/usr/share/java/netty-codec.jar:/usr/share/java/netty-resolver.jar:/usr/share/java/netty-transport-native-unix-common.jar";
 const APACHE_MAIN: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
 /// The timeout for the four-letter word `srvr`.
 const WORD_PATIENCE: Duration = Duration::from_secs(2);
@@ -30,35 +26,25 @@ pub(crate) struct Manner<'a> {
     pub name: &'a str,
     /// Options of Apache's JVM.
     pub jvm: &'a str,
-    /// How long a server polls for work before it sleeps, in microseconds. Does not apply to Apache.
-    pub spin_us: u32,
     /// Overrides ringkeeper's default number of shards.
     pub shards: Option<u32>,
-    /// Overrides the default `snapCount`.
-    pub snap_count: Option<u32>,
-    pub listen: &'a str,
-    /// Clients must speak TLS.
-    pub tls: bool,
 }
 
 impl<'a> Manner<'a> {
     /// The default settings.
     pub(crate) fn plain(name: &'a str, jvm: &'a str) -> Manner<'a> {
-        Manner { name, jvm, spin_us: 0, shards: None, snap_count: None, listen: "127.0.0.1", tls: false }
+        Manner { name, jvm, shards: None }
     }
 }
 
 /// A running server; killed when dropped.
 pub(crate) struct Server {
     pub kind: Kind,
-    pub tls: bool,
     child: Option<Child>,
     port: u16,
     dir: PathBuf,
     command: Vec<String>,
     keep: bool,
-    /// In an ensemble: the number in its `server.N` line.
-    id: Option<usize>,
 }
 
 impl Server {
@@ -80,27 +66,19 @@ impl Server {
         fs::create_dir_all(&data).map_err(|e| format!("{}: {e}", data.display()))?;
         let config = dir.join("zoo.cfg");
         let mut text = zoo_cfg(options, kind, manner, &data, port);
-        if let Some((_, lines)) = member {
+        if let Some((id, lines)) = member {
+            fs::write(data.join("myid"), format!("{id}\n")).map_err(|e| format!("{}: {e}", data.display()))?;
             text.push_str(lines);
         }
         fs::write(&config, text).map_err(|e| format!("{}: {e}", config.display()))?;
         let command = command_line(options, kind, manner, &dir, port)?;
-        let id = member.map(|(id, _)| id);
-        let server = Server { kind, tls: manner.tls, child: None, port, dir, command, keep: options.keep, id };
-        server.write_id()?;
-        Ok(server)
+        Ok(Server { kind, child: None, port, dir, command, keep: options.keep })
     }
 
     /// Makes a floor a member of an ensemble. It takes its role from the command line, because it reads no zoo.cfg.
     pub(crate) fn set_floor_role(&mut self, leads: bool, quorum_port: u16) {
         let role = if leads { "leader" } else { "follower" };
         self.command.extend(["--role", role, "--quorum-port", &quorum_port.to_string()].map(String::from));
-    }
-
-    fn write_id(&self) -> Result<(), String> {
-        let Some(id) = self.id else { return Ok(()) };
-        let path = self.dir.join("data/myid");
-        fs::write(&path, format!("{id}\n")).map_err(|e| format!("{}: {e}", path.display()))
     }
 
     /// Starts the process and waits until it serves; returns how long that took.
@@ -137,15 +115,6 @@ impl Server {
         generator::first_read(self).map_err(|e| format!("{e}; see {}", self.dir.join("server.log").display()))
     }
 
-    /// Deletes all data of a stopped member, except for `myid`.
-    pub(crate) fn empty(&self) -> Result<(), String> {
-        let data = self.dir.join("data");
-        fs::remove_dir_all(&data)
-            .and_then(|()| fs::create_dir_all(&data))
-            .map_err(|e| format!("{}: {e}", data.display()))?;
-        self.write_id()
-    }
-
     /// Whether the server reports that it is the leader.
     pub(crate) fn leads(&self) -> bool {
         self.says("Mode").is_some_and(|mode| mode == "leader")
@@ -164,22 +133,8 @@ impl Server {
         ask().ok()?.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
     }
 
-    /// The directory with the server's data and log.
-    pub(crate) fn dir(&self) -> &Path {
-        &self.dir
-    }
-
-    pub(crate) fn port(&self) -> u16 {
-        self.port
-    }
-
     pub(crate) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
-    }
-
-    /// The key store and trust store options that the load generator needs for this server.
-    pub(crate) fn stores(&self) -> Vec<String> {
-        if self.tls { tls::stores() } else { Vec::new() }
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -205,9 +160,9 @@ impl Server {
         kill_process(pid, signal).map_err(|e| format!("{}: {e}", self.kind))
     }
 
-    /// Sends SIGTERM, or SIGKILL if `hard` is set, and waits until the process exits.
-    pub(crate) fn stop(&mut self, hard: bool) -> Result<(), String> {
-        self.signal(if hard { Signal::KILL } else { Signal::TERM })?;
+    /// Sends SIGKILL, and waits until the process exits.
+    pub(crate) fn kill(&mut self) -> Result<(), String> {
+        self.signal(Signal::KILL)?;
         let start = Instant::now();
         while !self.has_ended() {
             if start.elapsed() > STOP_TIMEOUT {
@@ -250,17 +205,12 @@ fn zoo_cfg(options: &Options, kind: Kind, manner: &Manner, data: &Path, port: u1
     let mut lines = vec![
         "tickTime=2000".to_string(),
         format!("dataDir={}", data.display()),
-        match manner.tls {
-            true => tls::settings(manner.listen, port),
-            false => format!("clientPort={port}\nclientPortAddress={}", manner.listen),
-        },
+        format!("clientPort={port}\nclientPortAddress=127.0.0.1"),
         "maxClientCnxns=0".to_string(),
         "forceSync=yes".to_string(),
         "admin.enableServer=false".to_string(),
     ];
-    lines.extend(manner.snap_count.map(|count| format!("snapCount={count}")));
     if kind.is_ours() {
-        lines.extend((manner.spin_us > 0).then(|| format!("ringkeeper.spinBeforeParkUs={}", manner.spin_us)));
         lines.extend(manner.shards.map(|count| format!("ringkeeper.shards={count}")));
         lines.extend((kind == Kind::RingkeeperEpoll).then(|| "ringkeeper.engine=epoll".to_owned()));
         lines.extend(options.candidate_cfg.iter().cloned());
@@ -275,19 +225,15 @@ fn command_line(options: &Options, kind: Kind, manner: &Manner, dir: &Path, port
         (Kind::Apache, _) => {
             command.push("java".into());
             command.extend(manner.jvm.split_whitespace().map(String::from));
-            let class_path = match options.scoreboard {
-                true => scoreboard::apache::class_path()?,
-                false => [APACHE_CLASS_PATH, if manner.tls { NETTY_CLASS_PATH } else { "" }].concat(),
-            };
+            let class_path = scoreboard::apache::class_path()?;
             command.extend(["-cp", &class_path, APACHE_MAIN, &config].map(String::from));
         }
         (Kind::FloorEpoll | Kind::FloorUring, _) => {
             let ourselves = std::env::current_exe().map_err(|e| format!("where is this program? {e}"))?;
             let engine = if kind == Kind::FloorEpoll { "epoll" } else { "uring" };
-            let (file, port, spin) = (dir.join("data/log"), port.to_string(), manner.spin_us.to_string());
+            let (file, port) = (dir.join("data/log"), port.to_string());
             command.extend([ourselves.display().to_string(), "floor".into(), "--engine".into(), engine.into()]);
             command.extend(["--port".into(), port, "--file".into(), file.display().to_string()]);
-            command.extend(["--spin-us".into(), spin]);
         }
         (Kind::Before, _) => {
             let binary = options.before.as_ref().expect("only --before adds this party");

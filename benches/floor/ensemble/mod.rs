@@ -18,7 +18,6 @@ mod waiters;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
-use std::time::Duration;
 
 use ringkeeper_bench::answers::Answers;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -80,7 +79,7 @@ pub(super) fn join(role: Role, port: u16) -> io::Result<Joined> {
 
 impl Joined {
     /// Runs the event loop until an error occurs.
-    pub(super) fn serve(self, listener: TcpListener, disk: Disk, answers: &Answers, spin: Duration) -> io::Result<()> {
+    pub(super) fn serve(self, listener: TcpListener, disk: Disk, answers: &Answers) -> io::Result<()> {
         // The real server's threads do the same. Otherwise it would beat the floor on a CPU with busy neighbours.
         ringkeeper_server::ask_for_short_slices();
         let member = Member {
@@ -91,8 +90,8 @@ impl Joined {
             log: Log::new(disk),
         };
         match self.role {
-            Role::Leader => member.serve(leader::Leader::default(), self.links, listener, answers, spin),
-            Role::Follower => member.serve(follower::Follower::default(), self.links, listener, answers, spin),
+            Role::Leader => member.serve(leader::Leader::default(), self.links, listener, answers),
+            Role::Follower => member.serve(follower::Follower::default(), self.links, listener, answers),
         }
     }
 }
@@ -104,7 +103,6 @@ impl Member {
         mut links: Vec<Link>,
         listener: TcpListener,
         answers: &Answers,
-        spin: Duration,
     ) -> io::Result<()> {
         let epoll = engine::create(&listener, self.log.bell())?;
         for (token, socket) in (LINKS..).zip(links.iter().filter_map(Link::socket)) {
@@ -113,7 +111,7 @@ impl Member {
         let mut events = Vec::with_capacity(engine::EVENTS_MAX);
         let mut scratch = vec![0; engine::SCRATCH_BYTES];
         loop {
-            engine::wait(&epoll, &mut events, spin)?;
+            engine::wait(&epoll, &mut events)?;
             for event in events.drain(..) {
                 let flags = event.flags;
                 let ended = flags.intersects(engine::ENDS);

@@ -93,12 +93,12 @@ fn start(options: &Options) -> Result<Members<'_>, String> {
 pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
     let mut members = start(options)?;
     // Measure latency first, because the inserts leave the faster server with a larger tree.
-    if options.board.has(Part::Latency) {
+    if options.has(Part::Latency) {
         let outcome = latency::print(&mut members, failures);
         failures.note("latency against load", outcome);
         failures.print();
     }
-    if options.board.has(Part::Ensemble) {
+    if options.has(Part::Ensemble) {
         print_ycsb(&mut members, failures);
     }
     Ok(())

@@ -57,10 +57,10 @@ pub(crate) enum Part {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ScoreboardArgs {
     /// Parts to measure [default: all]
-    #[arg(long, value_enum, value_delimiter = ',', requires = "scoreboard", value_name = "PART")]
-    parts: Vec<Part>,
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "PART")]
+    pub parts: Vec<Part>,
     /// Znodes of the part `large` [default: ten times --znodes]
-    #[arg(long, requires = "scoreboard", value_name = "N")]
+    #[arg(long, value_name = "N")]
     large_znodes: Option<u64>,
     /// Options of each of Apache's three JVMs
     #[arg(long, default_value = "-Xms3g -Xmx3g", allow_hyphen_values = true, value_name = "OPTIONS")]
@@ -70,21 +70,15 @@ pub(crate) struct ScoreboardArgs {
     plot: PathBuf,
 }
 
-impl ScoreboardArgs {
-    fn has(&self, part: Part) -> bool {
-        self.parts.is_empty() || self.parts.contains(&part)
-    }
-}
-
 /// Measures the selected parts, and prints each when it finishes. If a part fails, prints the error and continues.
 pub(crate) fn run(options: &Options) -> Result<(), String> {
     let board = &options.board;
-    let has_members = board.has(Part::Ensemble) || board.has(Part::Latency);
+    let has_members = options.has(Part::Ensemble) || options.has(Part::Latency);
     if !(1000..10_000_000).contains(&options.znodes) || board.large_znodes == Some(0) {
         return Err("--znodes must be between 1000 and 9999999, and --large-znodes at least 1".into());
     }
-    machine::require(&[])?;
-    if has_members || [Part::Applications, Part::Bulk, Part::Memory].into_iter().any(|part| board.has(part)) {
+    machine::require()?;
+    if has_members || [Part::Applications, Part::Bulk, Part::Memory].into_iter().any(|part| options.has(part)) {
         apache::require()?;
     }
     std::fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
@@ -99,34 +93,34 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         failures.print();
         eprintln!("versus: {name} took {:.0} s", start.elapsed().as_secs_f64());
     };
-    if board.has(Part::Applications) {
+    if options.has(Part::Applications) {
         part("applications", &|failures| applications::print(&Options { ensemble: true, ..options.clone() }, failures));
     }
-    if board.has(Part::Bulk) {
+    if options.has(Part::Bulk) {
         part("bulk", &|failures| applications::print_bulk(&Options { ensemble: true, ..options.clone() }, failures));
     }
-    if board.has(Part::Distance) {
+    if options.has(Part::Distance) {
         part("distance", &|_| print_script(options, "Three members, 2 ms apart", "distance.py", &[]));
     }
-    if board.has(Part::Bystanders) {
+    if options.has(Part::Bystanders) {
         let this = std::env::current_exe().map_err(|error| error.to_string())?;
         part("bystanders", &|_| {
             print_script(options, "Bystanders", "bystanders.py", &["--floor".as_ref(), this.as_ref()])
         });
     }
-    if board.has(Part::Table) || board.has(Part::Large) {
+    if options.has(Part::Table) || options.has(Part::Large) {
         part("one server", &|failures| standalone::print(options, failures));
     }
     if has_members {
         part("three members", &|failures| members::print(&Options { ensemble: true, ..options.clone() }, failures));
     }
-    if board.has(Part::Cores) {
+    if options.has(Part::Cores) {
         part("two cores", &|_| cores::print(options));
     }
-    if board.has(Part::Threads) {
+    if options.has(Part::Threads) {
         part("threads", &|failures| threads::print(options, failures));
     }
-    if board.has(Part::Memory) {
+    if options.has(Part::Memory) {
         part("memory", &|_| standalone::print_memory(options));
     }
     failures.outcome()

@@ -4,17 +4,18 @@ use std::time::Instant;
 
 use super::rounds::{self, Failures, Pace, RATE, ROOT, Series};
 use super::{Part, cell, grouped};
-use crate::load::number;
+use crate::generator::number;
 use crate::options::{Kind, Options};
 use crate::party::Party;
 use crate::server::Manner;
-use crate::{generator, single, table};
+use crate::{generator, table};
 
 pub(super) const CPU: &str = "/server_cpu_s_per_million";
 const RECORD: &str = "tests/components/instructions/expected.txt";
 
 /// Each load's title, its arguments for `ringkeeper bench`, and whether it also runs on the floor.
-const LOADS: [(&str, &str, bool); 5] = [
+const LOADS: [(&str, &str, bool); 6] = [
+    ("reads 128 x 1", "--workload read -c 128 -k 1", true),
     ("reads 128 x 16", "--workload read -c 128 -k 16", true),
     ("writes 128 x 16", "--workload write -c 128 -k 16", true),
     ("create and delete 128 x 16", "--workload churn -c 128 -k 16", false),
@@ -39,7 +40,7 @@ pub(super) fn ours(options: &Options) -> Vec<Kind> {
 
 pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
     let pace = Pace::new(options, 5, 1);
-    let rates = if options.board.has(Part::Table) {
+    let rates = if options.has(Part::Table) {
         failures.note("the loads of one server", Rates::start(options)).map(|it| it.measure(options, pace, failures))
     } else {
         None
@@ -50,12 +51,12 @@ pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), St
     if let Some(rates) = &rates {
         rates.print_ratios(options);
     }
-    if options.board.has(Part::Table) {
+    if options.has(Part::Table) {
         print_instructions(options, failures);
         let bytes = ours(options).into_iter().map(|kind| failures.note("bytes of a znode", znode_bytes(options, kind)));
         plain_row("a znode of 100 bytes", bytes, |bytes| format!("{bytes:.0} B"));
     }
-    if options.board.has(Part::Large) {
+    if options.has(Part::Large) {
         print_large(options, failures);
     }
     println!();
@@ -74,8 +75,8 @@ struct Started(Rates, Vec<Party>);
 
 impl Rates {
     fn start(options: &Options) -> Result<Started, String> {
-        let kinds: Vec<Kind> = options.kinds().into_iter().filter(|kind| *kind != Kind::Apache).collect();
-        let mut parties = crate::load::warm_parties(options, &kinds, &Manner::plain("standalone", ""))?;
+        let kinds = options.kinds();
+        let mut parties = Party::start_warm(options, &kinds, &Manner::plain("standalone", ""))?;
         let mut loads = Vec::new();
         for (title, arguments, has_floor) in LOADS {
             let takers = kinds.iter().enumerate().filter(|(_, kind)| has_floor || kind.is_ours());
@@ -100,7 +101,7 @@ impl Rates {
     }
 
     fn print_ratios(&self, options: &Options) {
-        let [reads, writes, churn, few_writes, mixed, large] = std::array::from_fn(|load| load);
+        let [_, reads, writes, churn, few_writes, mixed, large] = std::array::from_fn(|load| load);
         let large_title = format!("10:1 with {} znodes, to the same with 1,000", grouped(options.znodes));
         // Each row is (title, load, baseline, figure). The baseline is another load on the same server, or `None` for
         // the same load on the floor.
@@ -161,8 +162,11 @@ fn print_instructions(options: &Options, failures: &mut Failures) {
     for (title, names) in rows {
         let show = |count: f64| grouped(count.round() as u64);
         // The recorded counts belong to this source tree, so the `--before` binary has no value.
-        let before = options.before.iter().map(|_| Some("-".into()));
-        row(title, before.chain([failures.note(title, recorded(names)).map(show)]));
+        let count = failures.note(title, recorded(names)).map(show);
+        row(
+            title,
+            ours(options).into_iter().map(|kind| if kind == Kind::Before { Some("-".into()) } else { count.clone() }),
+        );
     }
 }
 
@@ -183,7 +187,7 @@ pub(super) fn print_memory(options: &Options) -> Result<(), String> {
 
 fn znode_bytes(options: &Options, kind: Kind) -> Result<f64, String> {
     let party = Party::start(options, kind, &Manner::plain("standalone-bytes", &options.jvm_znodes))?;
-    number(&single::load_znodes(options, &party, options.znodes)?, "bytes_per_znode")
+    number(&generator::load_znodes(options, &party, "/znodes", options.znodes)?, "bytes_per_znode")
 }
 
 fn print_large(options: &Options, failures: &mut Failures) {
@@ -203,11 +207,10 @@ fn print_large(options: &Options, failures: &mut Failures) {
 fn large(options: &Options, kind: Kind, znodes: u64) -> Result<(f64, f64), String> {
     let start = Instant::now();
     let mut party = Party::start(options, kind, &Manner { shards: Some(2), ..Manner::plain("standalone-large", "") })?;
-    let more = ["--root", ROOT, "--keep", "--count", &znodes.to_string()];
-    let slowest = number(&generator::one_shot(options, &party, "load-znodes", &more)?, "slowest_create_ms")?;
+    let slowest = number(&generator::load_znodes(options, &party, ROOT, znodes)?, "slowest_create_ms")?;
     eprintln!("versus: {kind} has {znodes} znodes after {:.0} s", start.elapsed().as_secs_f64());
     let server = &mut party.servers[0];
-    server.stop(true)?;
+    server.kill()?;
     let took = server.launch()?.as_secs_f64();
     match server.says("Node count").and_then(|count| count.parse::<u64>().ok()) {
         Some(count) if count > znodes => Ok((took, slowest)),

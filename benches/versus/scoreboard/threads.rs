@@ -13,11 +13,11 @@ use ringkeeper_config::{Config, Nowhere};
 
 use super::rounds::{self, Failures, Pace, RATE, ROOT, Series};
 use super::standalone::{CPU, ours};
-use crate::load::number;
+use crate::generator::number;
 use crate::options::{Kind, Options};
 use crate::party::Party;
 use crate::server::Manner;
-use crate::{generator, single, table};
+use crate::{generator, table};
 
 const WINDOW_S: u64 = 4;
 
@@ -51,7 +51,7 @@ fn znode_bytes(options: &Options, cpus: usize) -> Result<f64, String> {
     let plan = ThreadPlan::new(&Topology::read(&Vec::from_iter(0..cpus), &Nowhere), &Config::default_for_dev());
     let shards = Some(plan.map_err(|error| error.to_string())?.executors.shard_count() as u32);
     let party = Party::start(options, Kind::Ringkeeper, &Manner { shards, ..Manner::plain("threads-bytes", "") })?;
-    number(&single::load_znodes(options, &party, options.znodes)?, "bytes_per_znode")
+    number(&generator::load_znodes(options, &party, "/znodes", options.znodes)?, "bytes_per_znode")
 }
 
 fn to_floor(
@@ -61,8 +61,8 @@ fn to_floor(
     pace: Pace,
     failures: &mut Failures,
 ) -> Result<Vec<String>, String> {
-    let kinds = Vec::from_iter(options.kinds().into_iter().filter(|kind| *kind != Kind::Apache));
-    let mut parties = crate::load::warm_parties(options, &kinds, &Manner::plain("threads", ""))?;
+    let kinds = options.kinds();
+    let mut parties = Party::start_warm(options, &kinds, &Manner::plain("threads", ""))?;
     let load =
         |at| Series::new(&format!("writes {writers} x 1"), at, format!("--workload write -c {writers} --root {ROOT}"));
     let mut all = Vec::from_iter(kinds.iter().enumerate().map(|(at, kind)| (*kind, load(at))));
