@@ -10,10 +10,13 @@ use ringkeeper_remote::LoginArgs;
 use ringkeeper_wire::base::saved;
 
 use super::applications::ApplicationArgs;
-use super::compare::{CompareArgs, RoundsSource};
+use super::compare::CompareArgs;
 use super::mix::spec::{RunDefaults, Spec};
 use super::mix::{clickhouse, keeper_bench};
 use super::system;
+
+/// A sweep has many steps and gives no verdict, so each step gets few rounds.
+const SWEEP_ROUNDS: &str = "3";
 
 /// The requests that the server gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -136,7 +139,7 @@ Connections are spread over all servers. Setup and --measure load-znodes use the
 
 CPU seconds are per million operations and cover all threads of the --server-pid processes. They exclude interrupts
 and kernel threads.")]
-pub struct BenchArgs {
+pub struct BenchCommand {
     /// Servers as host:port[,host:port...]; connections are spread over them [default: 127.0.0.1:2181]
     #[arg(long, short = 's', value_name = "HOST:PORT")]
     pub server: Option<String>,
@@ -195,7 +198,7 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 1_000_000, value_name = "N")]
     pub count: u64,
     /// Number of rounds of a comparison, or of --measure watchers; --sweep has 3 for each step unless this is given
-    #[arg(long, default_value_t = 21, value_name = "N")]
+    #[arg(long, default_value_t = 21, default_value_if("sweep", "true", SWEEP_ROUNDS), value_name = "N")]
     pub rounds: usize,
     /// CPU of the built-in server, for `--measure generator`
     #[arg(long, default_value_t = 0, value_name = "CPU")]
@@ -210,66 +213,34 @@ pub struct BenchArgs {
     pub output: Output,
     #[command(flatten)]
     pub stores: Stores,
-}
-
-// The whole command line. New options go here, because a new field in the public `BenchArgs` would break its users.
-#[derive(Clone, Debug, clap::Args)]
-pub struct BenchCommand {
-    // It must come before `args`, which takes `--rounds` out of the parser's matches.
-    #[command(flatten)]
-    pub rounds_source: RoundsSource,
-    #[command(flatten)]
-    pub args: BenchArgs,
     #[command(flatten, next_help_heading = "Keys and requests")]
-    pub keys: KeyArgs,
+    pub requests: RequestArgs,
     #[command(flatten, next_help_heading = "Applications")]
     pub application: ApplicationArgs,
     #[command(flatten, next_help_heading = "Comparisons and sweeps")]
     pub compare: CompareArgs,
     #[command(flatten)]
-    pub login: LoginArgs,
+    pub login_args: LoginArgs,
 }
 
-impl BenchCommand {
-    /// Fixes the names of the benchmark's parent znodes, and returns the (servers, path) of each.
-    pub fn name_roots(&mut self) -> Vec<(String, String)> {
-        let mut roots = vec![(self.args.server().to_owned(), self.args.root())];
-        if let Some(servers) = &self.compare.against {
-            // With different names, `--server` and `--against` may be members of the same ensemble.
-            let root = self.args.root.clone().unwrap_or_else(|| format!("{}b", roots[0].1));
-            roots[0].1.extend(self.args.root.is_none().then_some('a'));
-            self.compare.against_root = Some(root.clone());
-            roots.push((servers.clone(), root));
-        }
-        self.args.root = Some(roots[0].1.clone());
-        roots
-    }
-}
-
-impl From<BenchArgs> for BenchCommand {
-    fn from(args: BenchArgs) -> BenchCommand {
-        let (rounds_source, keys, application, compare, login) = Default::default();
-        BenchCommand { rounds_source, args, keys, application, compare, login }
-    }
-}
-
-/// The arguments, and the login of each session.
+/// The command line, with the login and the mix that it names.
 #[derive(Clone)]
 pub(crate) struct Run {
-    pub args: BenchArgs,
+    pub args: BenchCommand,
     pub login: Option<Login>,
+    pub mix: Option<Spec>,
 }
 
 impl std::ops::Deref for Run {
-    type Target = BenchArgs;
+    type Target = BenchCommand;
 
-    fn deref(&self) -> &BenchArgs {
+    fn deref(&self) -> &BenchCommand {
         &self.args
     }
 }
 
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct KeyArgs {
+pub struct RequestArgs {
     /// Choose keys as YCSB does: zipfian with the constant 0.99, scrambled [default: all equally often]
     #[arg(long)]
     pub zipfian: bool,
@@ -318,8 +289,8 @@ impl Extension {
     }
 }
 
-impl KeyArgs {
-    pub fn check(&self, args: &BenchArgs) -> Result<(), String> {
+impl RequestArgs {
+    pub fn check(&self, args: &BenchCommand) -> Result<(), String> {
         let has_keys = !args.is_mix() && matches!(args.measure, None | Some(Measure::Generator));
         if !has_keys && (self.zipfian || self.prepared || self.keys_per_multi.is_some()) {
             return Err("--zipfian, --keys-per-multi and --prepared need a workload that uses --keys".into());
@@ -343,7 +314,21 @@ pub struct Output {
     pub quiet: bool,
 }
 
-impl BenchArgs {
+impl BenchCommand {
+    /// Fixes the names of the benchmark's parent znodes, and returns the (servers, path) of each.
+    pub fn name_roots(&mut self) -> Vec<(String, String)> {
+        let mut roots = vec![(self.server().to_owned(), self.root())];
+        if let Some(servers) = &self.compare.against {
+            // With different names, `--server` and `--against` may be members of the same ensemble.
+            let root = self.root.clone().unwrap_or_else(|| format!("{}b", roots[0].1));
+            roots[0].1.extend(self.root.is_none().then_some('a'));
+            self.compare.against_root = Some(root.clone());
+            roots.push((servers.clone(), root));
+        }
+        self.root = Some(roots[0].1.clone());
+        roots
+    }
+
     pub fn cpus(&self) -> Result<Vec<usize>, String> {
         self.cpu.as_deref().map_or(Ok(Vec::new()), system::parse_cpu_list)
     }
@@ -374,7 +359,7 @@ impl BenchArgs {
     }
 
     /// The weighted mix of requests from `--keeper-bench` or a `clickhouse-*` workload. `None` for other workloads.
-    pub fn mix(&self) -> Result<Option<Spec>, String> {
+    pub fn read_mix(&self) -> Result<Option<Spec>, String> {
         let Some(file) = &self.keeper_bench else { return Ok(clickhouse::spec(self.workload)) };
         let name = file.display();
         let text = saved::text(&std::fs::read(file).map_err(|e| format!("cannot read {name}: {e}"))?);
@@ -453,6 +438,6 @@ impl BenchArgs {
         if self.root.as_ref().is_some_and(|root| !root.starts_with('/') || root.len() < 2 || root.ends_with('/')) {
             return Err("--root must be a path like /bench".into());
         }
-        Ok(())
+        self.requests.check(self)
     }
 }

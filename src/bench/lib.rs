@@ -53,11 +53,9 @@ pub mod wire;
 use ringkeeper_sys::errln;
 use serde_json::Value;
 
-use applications::ApplicationArgs;
-use args::Run;
-pub use args::{BenchArgs, BenchCommand, Beside, KeyArgs, Measure, Workload};
+pub use args::BenchCommand;
+use args::{Beside, Measure, Run, Workload};
 use mix::Mix;
-use mix::spec::Spec;
 use plan::{Plan, Templates};
 
 /// A number of connections that fits the default `maxClientCnxns` of 60, and leaves some for other local clients.
@@ -68,30 +66,22 @@ const CLOSE_DELAY: std::time::Duration = std::time::Duration::from_millis(300);
 
 /// Runs what the arguments ask for and prints its result.
 /// The error is a message for the user. Any wrong reply from the server fails the benchmark run.
-pub fn run(args: BenchArgs) -> Result<(), String> {
-    run_command(args.into())
-}
-
-/// Like [`run`], with all options of the command line.
-pub fn run_command(command: BenchCommand) -> Result<(), String> {
-    let BenchCommand { rounds_source, mut args, keys, application, compare, login } = command;
-    compare.choose_rounds(&mut args, rounds_source);
+pub fn run_command(mut args: BenchCommand) -> Result<(), String> {
     // If the user has not given `--connections`, the benchmark run may fall back to fewer than the default.
     let may_use_fewer = args.connections.is_none();
-    args.connections = args.connections.or(application.connections());
-    let mix = args.mix()?;
+    args.connections = args.connections.or(args.application.connections());
+    let mix = args.read_mix()?;
     if let Some(spec) = &mix {
         // A keeper-bench workload brings defaults of its own, such as the number of connections.
         let times = (args.warmup, args.duration);
         args.accept(&spec.terms);
-        if compare.uses_rounds() {
+        if args.compare.uses_rounds() {
             // Ignore the workload's warm-up and duration: they are meant for one long run, not for each round.
             (args.warmup, args.duration) = times;
         }
     }
     args.stores.open()?;
     args.check()?;
-    keys.check(&args)?;
     // The 64 extra file descriptors are for the setup session, epoll and the standard streams.
     let beside = if args.beside.is_some() { beside::CONNECTIONS_MAX } else { 0 };
     system::raise_file_limit((args.connections() + beside) as u64 + 64)?;
@@ -101,15 +91,14 @@ pub fn run_command(command: BenchCommand) -> Result<(), String> {
         // The one-shot measurements run on this thread; load has threads of its own.
         system::pin_to(*cpu)?;
     }
-    let mut args = Run { args, login: login.read()? };
-    let load = Load { keys, application, mix };
+    let mut args = Run { login: args.login_args.read()?, args, mix };
     match args.measure {
-        None if compare.uses_rounds() => compare::run(args, &load, &compare, may_use_fewer),
+        None if args.compare.uses_rounds() => compare::run(args, may_use_fewer),
         None => {
             if may_use_fewer {
                 fit_connections(std::slice::from_mut(&mut args))?;
             }
-            load_and_report(&args, &load)
+            load_and_report(&args)
         }
         Some(Measure::IdleSessions) => measure::idle_sessions(&args),
         Some(Measure::Watchers) => watches::watchers(&args),
@@ -119,8 +108,8 @@ pub fn run_command(command: BenchCommand) -> Result<(), String> {
         Some(Measure::Handshakes | Measure::ResumedHandshakes) => handshakes::measure(&args),
         Some(Measure::Generator) => {
             let mirror = mirror::Mirror::start(Some(args.mirror_cpu), args.value_bytes, mirror::Fault::None)?;
-            let args = BenchArgs { server: Some(mirror.address().to_string()), ..args.args };
-            load_and_report(&Run { args, login: None }, &load)
+            (args.args.server, args.login) = (Some(mirror.address().to_string()), None);
+            load_and_report(&args)
         }
     }
 }
@@ -158,12 +147,12 @@ fn accepts_all_connections(args: &Run) -> Result<bool, String> {
     Ok(fits)
 }
 
-fn load_and_report(args: &Run, load: &Load) -> Result<(), String> {
+fn load_and_report(args: &Run) -> Result<(), String> {
     let root = args.root();
-    let mix = load.compile(args, &root)?;
+    let mix = args.compile_mix(&root)?;
     // If the root cannot be created, return without the cleanup: the znode may belong to someone else.
-    let session = (!load.keys.prepared).then(|| measure::create_root(args, &root)).transpose()?;
-    let outcome = load.measure(args, &root, mix, session).and_then(|report| {
+    let session = (!args.requests.prepared).then(|| measure::create_root(args, &root)).transpose()?;
+    let outcome = args.run_load(&root, mix, session).and_then(|report| {
         report::print(args, &report);
         match report["error_count"].as_u64() {
             None | Some(0) => Ok(()),
@@ -174,37 +163,22 @@ fn load_and_report(args: &Run, load: &Load) -> Result<(), String> {
     outcome.and(measure::clean_up_after_load(args, &root))
 }
 
-/// The options that select the requests, apart from those in `BenchArgs`.
-#[derive(Clone)]
-struct Load {
-    keys: KeyArgs,
-    application: ApplicationArgs,
-    mix: Option<Spec>,
-}
-
-impl Load {
-    fn compile(&self, args: &Run, root: &str) -> Result<Option<Mix>, String> {
-        self.mix.as_ref().map(|spec| Mix::new(spec, root, args.connections())).transpose()
+impl Run {
+    fn compile_mix(&self, root: &str) -> Result<Option<Mix>, String> {
+        self.mix.as_ref().map(|spec| Mix::new(spec, root, self.connections())).transpose()
     }
 
     /// Runs the load once, and returns its report. With a `session`, first creates the znodes below `root`.
-    fn measure(
-        &self,
-        args: &Run,
-        root: &str,
-        mix: Option<Mix>,
-        session: Option<session::Session>,
-    ) -> Result<Value, String> {
-        let keys = &self.keys;
+    fn run_load(&self, root: &str, mix: Option<Mix>, session: Option<session::Session>) -> Result<Value, String> {
         let plan = match (self.application.application, mix) {
-            (Some(_), _) => return applications::run(args, keys, &self.application, root, session),
+            (Some(application), _) => return applications::run(self, application, root, session),
             (None, Some(mix)) => Plan::Mix(mix),
-            (None, None) => Plan::Templates(Templates::new(args, keys, root)),
+            (None, None) => Plan::Templates(Templates::new(self, root)),
         };
         if let Some(session) = session {
-            measure::prepare(session, args, keys, root, &plan)?;
+            measure::prepare(session, self, root, &plan)?;
         }
-        Ok(report::load_json(args, keys, &load::run(args, keys, root, plan)?))
+        Ok(report::load_json(self, &load::run(self, root, plan)?))
     }
 }
 

@@ -19,7 +19,7 @@ use super::beside::{Disturbance, DisturbanceReport};
 use super::conn::{Conn, READ_BYTES_MIN};
 use super::plan::Plan;
 use super::tally::{Counted, Tally};
-use super::{KeyArgs, Run, endpoint, session, system};
+use super::{Run, endpoint, session, system};
 use mio::{Events, Poll, Token};
 use ringkeeper_wire::base::SplitMix64;
 
@@ -84,7 +84,7 @@ pub(crate) struct Outcome {
 
 /// Opens the connections, runs warm-up and window, and returns what was measured.
 /// The plan's znodes must have been prepared below `root`.
-pub(crate) fn run(args: &Run, keys: &KeyArgs, root: &str, plan: Plan) -> Result<Outcome, String> {
+pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String> {
     let servers = endpoint::resolve(args)?;
     let cpus = args.cpus()?;
     let plan = Arc::new(plan);
@@ -92,7 +92,7 @@ pub(crate) fn run(args: &Run, keys: &KeyArgs, root: &str, plan: Plan) -> Result<
     let opened = session::open_many(&servers, args.connections(), args.session_timeout_ms(), |_| {})?;
     let mut conns: Vec<Vec<Conn>> = (0..args.threads).map(|_| Vec::new()).collect();
     for (id, one) in opened.into_iter().enumerate() {
-        let one = if keys.linearizable { session::linearize(one)? } else { one };
+        let one = if args.requests.linearizable { session::linearize(one)? } else { one };
         let conn = Conn::new(one.stream, one.timeout_ms, id as u32, args.outstanding(), &plan);
         conns[id % args.threads].push(conn);
     }

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::endpoint::{self, Endpoint};
 use super::plan::{self, Plan};
 use super::session::{self, Opened, Session};
-use super::{KeyArgs, Run, Workload, report, system, wire};
+use super::{Run, Workload, report, system, wire};
 
 /// Creates the benchmark run's root znode, and returns the session for further setup.
 pub(crate) fn create_root(args: &Run, root: &str) -> Result<Session, String> {
@@ -19,7 +19,7 @@ pub(crate) fn create_root(args: &Run, root: &str) -> Result<Session, String> {
 }
 
 /// Creates the znodes that a workload needs below `root`.
-pub(crate) fn prepare(mut session: Session, args: &Run, keys: &KeyArgs, root: &str, plan: &Plan) -> Result<(), String> {
+pub(crate) fn prepare(mut session: Session, args: &Run, root: &str, plan: &Plan) -> Result<(), String> {
     let data = plan::value(args.value_bytes);
     if let Plan::Mix(mix) = plan {
         session.pipeline(
@@ -33,7 +33,7 @@ pub(crate) fn prepare(mut session: Session, args: &Run, keys: &KeyArgs, root: &s
         return session.close();
     }
     let path = |key: u64| plan::key_path(root, key as usize);
-    match keys.keys_per_multi {
+    match args.requests.keys_per_multi {
         Some(creates_per_multi) => {
             create_in_multis(&mut session, args.keys as u64, creates_per_multi.into(), path, &data)?
         }

@@ -13,7 +13,7 @@ use ringkeeper_wire::codec::jute::STAT_BYTES;
 use super::args::Extension;
 use super::keys::Keys;
 use super::mix::{ConnState, Mix};
-use super::{BenchArgs, KeyArgs, Workload, wire};
+use super::{BenchCommand, Workload, wire};
 
 /// Reads and writes are counted and timed separately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -192,7 +192,7 @@ fn encode_extension(out: &mut Vec<u8>, extension: Extension, key: &str, data: &[
 }
 
 impl Templates {
-    pub(crate) fn new(args: &BenchArgs, key_args: &KeyArgs, root: &str) -> Templates {
+    pub(crate) fn new(args: &BenchCommand, root: &str) -> Templates {
         let data = value(args.value_bytes);
         let path = |key: usize| key_path(root, key);
         let new_path = |key: usize| format!("{}/{}", path(key), std::str::from_utf8(PLACEHOLDER).expect("ASCII"));
@@ -202,11 +202,11 @@ impl Templates {
             _ => wire::op::GET_DATA,
         };
         let extension = |it| Template::build(|key, out| encode_extension(out, it, &path(key), &data));
-        let reads = match key_args.extension.filter(|it| it.is_list()) {
+        let reads = match args.requests.extension.filter(|it| it.is_list()) {
             Some(list) => extension(list),
             None => Template::build(|key, out| wire::read(out, 0, read_op, &path(key), false)),
         };
-        let write_extension = key_args.extension.filter(|it| !it.is_list());
+        let write_extension = args.requests.extension.filter(|it| !it.is_list());
         let writes = write_extension.map(extension).unwrap_or_else(|| match args.workload {
             Workload::Create | Workload::Churn => {
                 Template::build(|key, out| wire::create(out, 0, &new_path(key), &data)).with_digits()
@@ -220,7 +220,7 @@ impl Templates {
         };
         // With `--prepared`, znodes of earlier benchmark runs may exist. A random offset avoids their names.
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let first_name = if key_args.prepared { SplitMix64(since.as_nanos() as u64).next_u64() } else { 0 };
+        let first_name = if args.requests.prepared { SplitMix64(since.as_nanos() as u64).next_u64() } else { 0 };
         Templates {
             workload: args.workload,
             reads,
@@ -228,7 +228,7 @@ impl Templates {
             deletes,
             write_threshold: ((1u64 << 32) as f64 / (args.read_ratio + 1.0)) as u64,
             keys: args.keys,
-            key_distribution: Keys::new(args.keys, key_args.zipfian),
+            key_distribution: Keys::new(args.keys, args.requests.zipfian),
             first_name,
         }
     }

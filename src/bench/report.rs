@@ -7,7 +7,7 @@ use ringkeeper_sys::{out, outln};
 
 use super::compare::rounds::GENERATOR_LIMIT;
 use super::load::Outcome;
-use super::{BenchArgs, KeyArgs, wire};
+use super::{BenchCommand, wire};
 
 const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999)];
 
@@ -24,7 +24,7 @@ pub(crate) fn latency_json(latency: &Histogram<u64>, count: u64, seconds: f64) -
     value
 }
 
-pub(crate) fn load_json(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) -> Value {
+pub(crate) fn load_json(args: &BenchCommand, outcome: &Outcome) -> Value {
     let tally = &outcome.tally;
     let count: u64 = tally.count.iter().sum();
     let per_s = count as f64 / outcome.seconds;
@@ -43,7 +43,7 @@ pub(crate) fn load_json(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) -> 
         "outstanding": args.outstanding(),
         "threads": args.threads,
         "keys": plain.then_some(args.keys),
-        "zipfian": keys.zipfian,
+        "zipfian": args.requests.zipfian,
         "value_bytes": plain.then_some(args.value_bytes),
         "rate": args.rate,
         "seconds": outcome.seconds,
@@ -85,7 +85,7 @@ fn print_latency(name: &str, part: &Value) {
     outln!();
 }
 
-fn print_cpu(args: &BenchArgs, value: &Value) {
+fn print_cpu(args: &BenchCommand, value: &Value) {
     let number = |name: &str| value[name].as_f64().unwrap_or_default();
     if value.get("server_cpu").is_some() {
         outln!(
@@ -102,7 +102,7 @@ fn print_cpu(args: &BenchArgs, value: &Value) {
 }
 
 /// Prints the report of a workload or an application.
-pub(crate) fn print(args: &BenchArgs, value: &Value) {
+pub(crate) fn print(args: &BenchCommand, value: &Value) {
     match value["application"].as_str() {
         _ if args.output.json => outln!("{value}"),
         Some(name) => print_application(args, name, value),
@@ -110,7 +110,7 @@ pub(crate) fn print(args: &BenchArgs, value: &Value) {
     }
 }
 
-fn print_application(args: &BenchArgs, name: &str, value: &Value) {
+fn print_application(args: &BenchCommand, name: &str, value: &Value) {
     let scale = &value["scale"];
     let number = |name: &str| value[name].as_f64().unwrap_or_default();
     outln!("{name} x {scale} on {}: {} connections, {:.1} s", args.server(), args.connections(), number("seconds"));
@@ -123,7 +123,7 @@ fn print_application(args: &BenchArgs, name: &str, value: &Value) {
     print_cpu(args, value);
 }
 
-fn print_load(args: &BenchArgs, value: &Value) {
+fn print_load(args: &BenchCommand, value: &Value) {
     let number = |name: &str| value[name].as_f64().unwrap_or_default();
     outln!(
         "{} on {}: {} connections x {} outstanding, {:.1} s",
@@ -162,7 +162,7 @@ fn print_load(args: &BenchArgs, value: &Value) {
 }
 
 /// Prints the result of a one-shot measurement.
-pub(crate) fn print_measure(args: &BenchArgs, value: Value) {
+pub(crate) fn print_measure(args: &BenchCommand, value: Value) {
     if args.output.json {
         outln!("{value}");
         return;

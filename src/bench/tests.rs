@@ -13,10 +13,10 @@ const ROOT: &str = "/bench-test";
 #[derive(Parser)]
 struct Cli {
     #[command(flatten)]
-    bench: BenchArgs,
+    bench: BenchCommand,
 }
 
-fn args(mirror: &Mirror, extra_args: &[&str]) -> BenchArgs {
+fn args(mirror: &Mirror, extra_args: &[&str]) -> BenchCommand {
     let server = mirror.address().to_string();
     let common = ["bench", "--server", &server, "--quiet", "--warmup", "50ms", "--duration", "200ms"];
     let mut args = Cli::parse_from(common.into_iter().chain(extra_args.iter().copied())).bench;
@@ -30,7 +30,7 @@ fn checks_speed() -> bool {
 }
 
 /// Arguments for a benchmark run that is long enough to make progress even on a busy machine.
-fn long_args(mirror: &Mirror, extra_args: &[&str]) -> BenchArgs {
+fn long_args(mirror: &Mirror, extra_args: &[&str]) -> BenchCommand {
     let mut args = args(mirror, extra_args);
     if !checks_speed() {
         args.duration = Some(Duration::from_millis(1500));
@@ -42,12 +42,7 @@ fn outcome(fault: Fault, extra_args: &[&str]) -> Result<load::Outcome, String> {
     let mirror = Mirror::start(None, 100, fault)?;
     let args = long_args(&mirror, extra_args);
     args.check()?;
-    load::run(
-        &Run { args: args.clone(), login: None },
-        &KeyArgs::default(),
-        ROOT,
-        Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)),
-    )
+    load::run(&Run { args: args.clone(), login: None, mix: None }, ROOT, Plan::Templates(Templates::new(&args, ROOT)))
 }
 
 #[test]
@@ -56,7 +51,7 @@ fn every_workload_runs_without_an_error() {
     for workload in Workload::value_variants() {
         let workload = &workload.to_possible_value().unwrap().get_name().to_string();
         let mirror = Mirror::start(None, 100, Fault::None).unwrap();
-        run(args(&mirror, &["--workload", workload, "--keys", "10", "-k", "7", "--json"])).unwrap();
+        run_command(args(&mirror, &["--workload", workload, "--keys", "10", "-k", "7", "--json"])).unwrap();
     }
 }
 
@@ -86,7 +81,7 @@ fn an_error_is_counted_and_fails_the_run() {
     assert_eq!(tally.errors.get(&-101), Some(&4), "one on each connection");
     let mirror = Mirror::start(None, 100, Fault::Error(40)).unwrap();
     // With ten keys, setup and cleanup send under forty requests per connection, so only the load meets the fault.
-    let message = run(long_args(&mirror, &["--workload", "read", "--keys", "10", "--json"])).unwrap_err();
+    let message = run_command(long_args(&mirror, &["--workload", "read", "--keys", "10", "--json"])).unwrap_err();
     assert_eq!(message, "4 requests were answered with an error");
 }
 
@@ -124,10 +119,9 @@ fn an_open_loop_charges_a_stall_to_every_request_that_was_due() {
     args.connections = Some(1);
     args.duration = Some(Duration::from_millis(1500));
     let tally = load::run(
-        &Run { args: args.clone(), login: None },
-        &KeyArgs::default(),
+        &Run { args: args.clone(), login: None, mix: None },
         ROOT,
-        Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)),
+        Plan::Templates(Templates::new(&args, ROOT)),
     )
     .unwrap()
     .tally;
@@ -144,19 +138,16 @@ fn every_disturbance_takes_its_turn_and_is_reported() {
     for beside in Beside::value_variants() {
         let mut args = long_args(&mirror, &["--workload", "mixed", "--rate", "1000"]);
         args.beside = Some(*beside);
-        let plan = Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT));
-        let done = load::run(&Run { args: args.clone(), login: None }, &KeyArgs::default(), ROOT, plan)
-            .unwrap()
-            .beside
-            .unwrap();
+        let plan = Plan::Templates(Templates::new(&args, ROOT));
+        let done = load::run(&Run { args: args.clone(), login: None, mix: None }, ROOT, plan).unwrap().beside.unwrap();
         assert!(done.times >= 1, "{}", done.what);
         assert!(done.slowest > Duration::ZERO);
     }
 }
 
 /// The first request of a connection.
-fn first_request(mirror: &Mirror, keys: &KeyArgs, extra_args: &[&str]) -> Vec<u8> {
-    let plan = Plan::Templates(Templates::new(&args(mirror, extra_args), keys, ROOT));
+fn first_request(mirror: &Mirror, extra_args: &[&str]) -> Vec<u8> {
+    let plan = Plan::Templates(Templates::new(&args(mirror, extra_args), ROOT));
     let mut out = Vec::new();
     plan.next(&mut ringkeeper_wire::base::SplitMix64(1), &mut plan.new_conn_state(0), 1, &mut out);
     out
@@ -165,7 +156,7 @@ fn first_request(mirror: &Mirror, keys: &KeyArgs, extra_args: &[&str]) -> Vec<u8
 #[test]
 fn a_multi_checks_the_key_after_the_one_that_it_sets() {
     let mirror = Mirror::start(None, 100, Fault::None).unwrap();
-    let sent = first_request(&mirror, &KeyArgs::default(), &["--workload", "multi", "--keys", "5"]);
+    let sent = first_request(&mirror, &["--workload", "multi", "--keys", "5"]);
     let encoded = |key: usize| {
         let mut out = Vec::new();
         wire::multi(&mut out, 1, &plan::key_path(ROOT, (key + 1) % 5), &plan::key_path(ROOT, key), &plan::value(100));
@@ -177,35 +168,31 @@ fn a_multi_checks_the_key_after_the_one_that_it_sets() {
 #[test]
 fn runs_on_prepared_keys_create_different_znodes() {
     let mirror = Mirror::start(None, 100, Fault::None).unwrap();
-    let first =
-        |prepared| first_request(&mirror, &KeyArgs { prepared, ..KeyArgs::default() }, &["--workload", "create"]);
-    assert_eq!(first(false), first(false));
-    assert_ne!(first(true), first(false));
+    let first = |extra_args: &[&str]| first_request(&mirror, &[&["--workload", "create"], extra_args].concat());
+    assert_eq!(first(&[]), first(&[]));
+    assert_ne!(first(&["--prepared", "--root", ROOT]), first(&[]));
 }
 
 #[test]
 fn keys_are_created_in_multis_or_not_at_all() {
-    let run = |fault, keys| {
+    let run = |fault, extra_args: &[&str]| {
         let mirror = Mirror::start(None, 100, fault).unwrap();
-        run_command(BenchCommand { keys, ..args(&mirror, &["--workload", "read", "--keys", "25", "--keep"]).into() })
+        run_command(args(&mirror, &[&["--workload", "read", "--keys", "25", "--keep"], extra_args].concat()))
     };
-    let in_multis = KeyArgs { keys_per_multi: Some(10), zipfian: true, ..KeyArgs::default() };
-    assert_eq!(run(Fault::None, in_multis.clone()), Ok(()));
+    let in_multis = &["--keys-per-multi", "10", "--zipfian"];
+    assert_eq!(run(Fault::None, in_multis), Ok(()));
     let message = run(Fault::FailedMulti(4), in_multis).unwrap_err();
     assert!(message.ends_with("k0000020 and the others of its multi: NoNode"), "{message}");
     // The first request of the preparation would fail with another message.
-    let message = run(Fault::Error(1), KeyArgs { prepared: true, ..KeyArgs::default() }).unwrap_err();
+    let message = run(Fault::Error(1), &["--prepared", "--root", ROOT]).unwrap_err();
     assert_eq!(message, "4 requests were answered with an error");
 }
 
 #[test]
 fn options_of_keys_are_refused_where_there_are_none() {
     let mirror = Mirror::start(None, 100, Fault::None).unwrap();
-    for extra_args in [["--workload", "clickhouse-read"], ["--measure", "load-znodes"]] {
-        let keys = KeyArgs { zipfian: true, ..KeyArgs::default() };
-        assert!(
-            run_command(BenchCommand { keys, ..args(&mirror, &extra_args).into() }).unwrap_err().contains("--zipfian")
-        );
+    for [flag, value] in [["--workload", "clickhouse-read"], ["--measure", "load-znodes"]] {
+        assert!(run_command(args(&mirror, &[flag, value, "--zipfian"])).unwrap_err().contains("--zipfian"));
     }
 }
 

@@ -14,7 +14,7 @@ use super::Behaviour;
 use super::window::Window;
 use crate::session::{self, ANSWER_TIMEOUT};
 use crate::wire::{self, FrameWriter, op};
-use crate::{KeyArgs, Run, endpoint};
+use crate::{Run, endpoint};
 
 const LENGTH_BYTES: usize = 4;
 
@@ -72,14 +72,14 @@ pub(super) struct Clients {
 
 impl Clients {
     /// Opens all sessions. Each will be pinged four times per session timeout, so that waiting clients do not expire.
-    pub(super) fn open(args: &Run, keys: &KeyArgs) -> Result<Clients, String> {
+    pub(super) fn open(args: &Run) -> Result<Clients, String> {
         let poll = Poll::new().map_err(|error| format!("epoll: {error}"))?;
         let opened =
             session::open_many(&endpoint::resolve(args)?, args.connections(), args.session_timeout_ms(), |_| {})?;
         let (ping_every, mut connections) = (Duration::from_millis(u64::from(opened[0].timeout_ms) / 4), Vec::new());
         for connection in opened {
             let (mut stream, token) = (
-                if keys.linearizable { session::linearize(connection)? } else { connection }.stream,
+                if args.requests.linearizable { session::linearize(connection)? } else { connection }.stream,
                 Token(connections.len()),
             );
             (stream.register(poll.registry(), token))

@@ -17,7 +17,7 @@ use clients::{Clients, Reply};
 use ringkeeper_wire::base::SplitMix64;
 
 use crate::session::Session;
-use crate::{BenchArgs, KeyArgs, Run, measure, system};
+use crate::{BenchCommand, Run, measure, system};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Application {
@@ -59,7 +59,7 @@ impl ApplicationArgs {
     }
 
     /// The number of requests that each client keeps in flight. `None` if the application's clients do not pipeline.
-    pub fn outstanding(&self, args: &BenchArgs) -> Option<usize> {
+    pub fn outstanding(&self, args: &BenchCommand) -> Option<usize> {
         let default = match self.application? {
             Application::Tables => 16,
             Application::Watches => 200,
@@ -107,25 +107,20 @@ trait Behaviour {
 /// `None` with `--prepared`, which reuses the znodes of an earlier benchmark run.
 pub(crate) fn run(
     args: &Run,
-    keys: &KeyArgs,
-    chosen: &ApplicationArgs,
+    application: Application,
     root: &str,
     session: Option<Session>,
 ) -> Result<serde_json::Value, String> {
-    let (application, scale) = (chosen.application.expect("the caller has looked"), chosen.scale());
+    let scale = args.application.scale();
     args.cpus()?.first().map(|cpu| system::pin_to(*cpu)).transpose()?;
-    let (count, outstanding) = (args.connections(), chosen.outstanding(args).unwrap_or(1));
+    let (count, outstanding) = (args.connections(), args.application.outstanding(args).unwrap_or(1));
     let mut report = match application {
-        Application::Tables => {
-            prepare_and_run(args, keys, session, tables::Tables::new(root, scale, count, outstanding))
-        }
-        Application::Discovery => prepare_and_run(args, keys, session, discovery::Discovery::new(root, scale)),
-        Application::Watches => {
-            prepare_and_run(args, keys, session, watches::Watches::new(root, scale, count, outstanding))
-        }
-        Application::Lock => prepare_and_run(args, keys, session, lock::Lock::new(root, count)),
-        Application::Cleanup => prepare_and_run(args, keys, session, cleanup::Cleanup::new(root, scale, outstanding)),
-        Application::Lookups => prepare_and_run(args, keys, session, lookups::Lookups::new(root, scale, outstanding)),
+        Application::Tables => prepare_and_run(args, session, tables::Tables::new(root, scale, count, outstanding)),
+        Application::Discovery => prepare_and_run(args, session, discovery::Discovery::new(root, scale)),
+        Application::Watches => prepare_and_run(args, session, watches::Watches::new(root, scale, count, outstanding)),
+        Application::Lock => prepare_and_run(args, session, lock::Lock::new(root, count)),
+        Application::Cleanup => prepare_and_run(args, session, cleanup::Cleanup::new(root, scale, outstanding)),
+        Application::Lookups => prepare_and_run(args, session, lookups::Lookups::new(root, scale, outstanding)),
     }?;
     let name = application.to_possible_value().expect("none is hidden");
     report["application"] = name.get_name().into();
@@ -138,7 +133,6 @@ pub(crate) fn run(
 /// Creates the application's znodes, runs its load, and returns the results.
 fn prepare_and_run(
     args: &Run,
-    keys: &KeyArgs,
     session: Option<Session>,
     mut behaviour: impl Behaviour,
 ) -> Result<serde_json::Value, String> {
@@ -146,7 +140,7 @@ fn prepare_and_run(
         behaviour.prepare(&mut session)?;
         session.close()?;
     }
-    Clients::open(args, keys)?.run(&mut behaviour)
+    Clients::open(args)?.run(&mut behaviour)
 }
 
 /// Creates the znodes with the numbers below `count`, in random order.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-use crate::{BenchArgs, report, system, tally};
+use crate::{BenchCommand, report, system, tally};
 
 pub(super) struct Window {
     warmup: Duration,
@@ -35,7 +35,7 @@ struct Sample {
 }
 
 impl Window {
-    pub(super) fn new(args: &BenchArgs) -> Window {
+    pub(super) fn new(args: &BenchCommand) -> Window {
         Window {
             warmup: args.warmup(),
             duration: args.duration(),

@@ -3,15 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Command};
-
 use crate::applications::Application;
-use crate::{BenchArgs, Load, Run};
+use crate::{BenchCommand, Run};
 
 const ROUND_DURATION: Duration = Duration::from_secs(1);
-/// A sweep has many steps and gives no verdict, so each step gets few rounds.
-const SWEEP_ROUNDS: usize = 3;
 const NOISE_PERCENT: f64 = 5.0;
 /// Higher than `NOISE_PERCENT`, because the machine's speed may have changed since the baseline was saved.
 const BASELINE_NOISE_PERCENT: f64 = 10.0;
@@ -57,7 +52,7 @@ impl CompareArgs {
         self.against.is_some() || self.save.is_some() || self.baseline.is_some() || self.sweep || self.plot.is_some()
     }
 
-    pub(super) fn check(&self, args: &BenchArgs, load: &Load) -> Result<(), String> {
+    pub(super) fn check(&self, args: &BenchCommand) -> Result<(), String> {
         // clap does not enforce this if a flag that conflicts with `--sweep` is given.
         if self.plot.is_some() && !self.sweep {
             return Err("--plot needs --sweep".into());
@@ -65,20 +60,15 @@ impl CompareArgs {
         if !self.sweep && args.rounds < 2 {
             return Err("--rounds must be at least 2, because one round does not show the noise".into());
         }
-        if load.keys.prepared && (load.application.application == Some(Application::Cleanup) || args.beside.is_some()) {
+        if args.requests.prepared
+            && (args.application.application == Some(Application::Cleanup) || args.beside.is_some())
+        {
             return Err("this load needs new znodes for each round; leave out --prepared".into());
         }
         Ok(())
     }
 
-    /// Applies a sweep's own default of `--rounds`.
-    pub(crate) fn choose_rounds(&self, args: &mut BenchArgs, source: RoundsSource) {
-        if self.sweep && !source.is_given {
-            args.rounds = SWEEP_ROUNDS;
-        }
-    }
-
-    pub(super) fn round_duration(&self, args: &BenchArgs) -> Duration {
+    pub(super) fn round_duration(&self, args: &BenchCommand) -> Duration {
         args.duration.unwrap_or(ROUND_DURATION)
     }
 
@@ -91,34 +81,8 @@ impl CompareArgs {
     pub(super) fn runs(&self, args: Run) -> Vec<Run> {
         let other = self.against.clone().map(|server| {
             let root = self.against_root.clone().or(args.root.clone());
-            Run { args: BenchArgs { server: Some(server), root, ..args.args.clone() }, login: args.login.clone() }
+            Run { args: BenchCommand { server: Some(server), root, ..args.args.clone() }, ..args.clone() }
         });
         [args].into_iter().chain(other).collect()
-    }
-}
-
-/// Whether the user has given `--rounds`. The released field `BenchArgs::rounds` has a default, so it cannot tell.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RoundsSource {
-    is_given: bool,
-}
-
-impl clap::FromArgMatches for RoundsSource {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(RoundsSource { is_given: matches.value_source("rounds") == Some(ValueSource::CommandLine) })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|new| self.is_given |= new.is_given)
-    }
-}
-
-impl clap::Args for RoundsSource {
-    fn augment_args(command: Command) -> Command {
-        command
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        command
     }
 }

@@ -25,7 +25,7 @@ struct Comparison {
 }
 
 pub(super) fn run(
-    sides: &mut [Side<'_>],
+    sides: &mut [Side],
     options: &CompareArgs,
     baseline: Option<Saved>,
     destination: Option<Destination>,
@@ -41,7 +41,7 @@ pub(super) fn run(
         warnings.extend(warm_up::trend_warning(side.name(), figures, side.args.rate.is_some()));
         warnings.extend(limit_warnings(side, reports));
     }
-    let (args, load) = (&sides[0].args, identity::of(&sides[0].args, sides[0].load)?);
+    let (args, load) = (&sides[0].args, identity::of(&sides[0].args)?);
     let run = Saved::new(args.server(), load, figures[0].clone(), warnings.clone());
     // Save first, because a closed standard output ends the process.
     let saved = destination.map_or(Ok(()), |destination| destination.write(&run.to_text()));
@@ -66,7 +66,7 @@ pub(super) fn run(
         outln!("{}", to_json(&run, options, comparison.as_ref(), &warnings));
     } else {
         let kind = if sides.len() > 1 { "alternating rounds" } else { "rounds" };
-        outln!("{}, {} {kind}", identity::title(args, sides[0].load), run.rounds.len());
+        outln!("{}, {} {kind}", identity::title(args), run.rounds.len());
         match &comparison {
             Some(comparison) => comparison.print(args.server()),
             None => outln!("  {}: {}", args.server(), typical(&run.rounds)),
@@ -76,7 +76,7 @@ pub(super) fn run(
     saved.inspect(|()| options.save.iter().for_each(|file| args.progress(&format!("saved as {}", file.display()))))
 }
 
-fn measure(sides: &mut [Side<'_>], count: usize) -> Result<Vec<Reports>, String> {
+fn measure(sides: &mut [Side], count: usize) -> Result<Vec<Reports>, String> {
     let mut reports = vec![Reports::default(); sides.len()];
     let seconds = sides[0].round_time().as_secs_f64() * (count * sides.len()) as f64;
     sides[0].args.progress(&format!("{count} rounds take {seconds:.0} s or more"));
@@ -90,7 +90,7 @@ fn measure(sides: &mut [Side<'_>], count: usize) -> Result<Vec<Reports>, String>
 }
 
 /// Warnings that the figures show a limit of the generator, or an overload.
-fn limit_warnings(side: &Side<'_>, reports: &Reports) -> Vec<String> {
+fn limit_warnings(side: &Side, reports: &Reports) -> Vec<String> {
     let (name, rate) = (side.name(), side.args.rate);
     let mut warnings = Vec::new();
     if rate.is_none() && reports.has_busy_generator(side.args.threads) {

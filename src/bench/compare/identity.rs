@@ -9,22 +9,22 @@ use serde_json::{Map, Value, json};
 use crate::applications::Application;
 use crate::mix::Mix;
 use crate::mix::spec::Spec;
-use crate::{BenchArgs, Load, Workload};
+use crate::{Run, Workload};
 
 /// The values by the names of their flags. An option that is off, or has no effect on the load, has no entry. A new
 /// option therefore leaves older baselines valid.
 pub(super) type Identity = Map<String, Value>;
 
-pub(super) fn of(args: &BenchArgs, load: &Load) -> Result<Identity, String> {
-    let (keys, application) = (&load.keys, load.application.application);
-    let has_keys = application.is_none() && load.mix.is_none();
-    let file = load.mix.as_ref().filter(|_| args.keeper_bench.is_some());
-    let outstanding = if application.is_some() { load.application.outstanding(args) } else { Some(args.outstanding()) };
+pub(super) fn of(args: &Run) -> Result<Identity, String> {
+    let (requests, application) = (&args.requests, args.application.application);
+    let has_keys = application.is_none() && args.mix.is_none();
+    let file = args.mix.as_ref().filter(|_| args.keeper_bench.is_some());
+    let outstanding = if application.is_some() { args.application.outstanding(args) } else { Some(args.outstanding()) };
     let Value::Object(mut identity) = json!({
         "workload": (application.is_none() && file.is_none()).then(|| name(args.workload)),
         "keeper-bench": file.map(checksum).transpose()?,
         "application": application.map(name),
-        "scale": application.map(|_| load.application.scale()),
+        "scale": application.map(|_| args.application.scale()),
         "connections": args.connections(),
         "outstanding": outstanding,
         "threads": args.threads,
@@ -34,9 +34,9 @@ pub(super) fn of(args: &BenchArgs, load: &Load) -> Result<Identity, String> {
         "value-bytes": has_keys.then_some(args.value_bytes),
         "read-ratio": (has_keys && args.workload == Workload::Mixed).then_some(args.read_ratio),
         "children": (has_keys && args.workload == Workload::List).then_some(args.children),
-        "zipfian": keys.zipfian.then_some(true),
-        "linearizable": keys.linearizable.then_some(true),
-        "extension": keys.extension.map(name),
+        "zipfian": requests.zipfian.then_some(true),
+        "linearizable": requests.linearizable.then_some(true),
+        "extension": requests.extension.map(name),
         "beside": args.beside.map(name),
     }) else {
         unreachable!("the literal is an object")
@@ -86,10 +86,10 @@ pub(super) fn differences(then: &Identity, now: &Identity) -> Vec<String> {
 }
 
 /// The load in a few words, for a heading.
-pub(super) fn title(args: &BenchArgs, load: &Load) -> String {
+pub(super) fn title(args: &Run) -> String {
     let (connections, outstanding) = (args.connections(), args.outstanding());
-    let title = match load.application.application {
-        Some(application) => format!("{} x {}: {connections} connections", name(application), load.application.scale()),
+    let title = match args.application.application {
+        Some(application) => format!("{} x {}: {connections} connections", name(application), args.application.scale()),
         None => format!("{}: {connections} connections x {outstanding} outstanding", args.workload_name()),
     };
     title + &args.rate.map(|rate| format!(", {rate}/s")).unwrap_or_default()

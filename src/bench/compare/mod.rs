@@ -32,20 +32,21 @@ mod sweep;
 mod verdict;
 mod warm_up;
 
-pub use args::{CompareArgs, RoundsSource};
+pub(crate) use args::CompareArgs;
 
-use crate::{FALLBACK_CONNECTIONS, Load, Run, endpoint, fit_connections};
+use crate::{FALLBACK_CONNECTIONS, Run, endpoint, fit_connections};
 use destination::Destination;
 use saved::Saved;
 use side::Side;
 
-/// Runs the rounds that `options` ask for, and prints the result. Files are checked before any server is contacted.
-pub(crate) fn run(mut args: Run, load: &Load, options: &CompareArgs, may_use_fewer: bool) -> Result<(), String> {
-    options.check(&args, load)?;
+/// Runs the rounds that the options ask for, and prints the result. Files are checked before any server is contacted.
+pub(crate) fn run(mut args: Run, may_use_fewer: bool) -> Result<(), String> {
+    let options = &args.compare.clone();
+    options.check(&args)?;
     args.args.duration = Some(options.round_duration(&args));
     let destination = options.save.as_deref().or(options.plot.as_deref()).map(Destination::check).transpose()?;
     let baseline = options.baseline.as_deref().map(Saved::read).transpose()?;
-    let check_baseline = |args: &Run| baseline.as_ref().map_or(Ok(()), |it| it.check_load(&identity::of(args, load)?));
+    let check_baseline = |args: &Run| baseline.as_ref().map_or(Ok(()), |it| it.check_load(&identity::of(args)?));
     // The baseline may have fallen back to fewer connections, although the command line is the same.
     if may_use_fewer
         && args.connections() > FALLBACK_CONNECTIONS
@@ -64,7 +65,7 @@ pub(crate) fn run(mut args: Run, load: &Load, options: &CompareArgs, may_use_few
         fit_connections(&mut runs)?;
         check_baseline(&runs[0])?;
     }
-    let mut sides = Vec::from_iter(runs.into_iter().map(|args| Side::new(args, load)));
+    let mut sides = Vec::from_iter(runs.into_iter().map(Side::new));
     let outcome = sides.iter_mut().try_for_each(Side::prepare).and_then(|()| match options.sweep {
         true => sweep::run(&mut sides, options, destination),
         false => comparison::run(&mut sides, options, baseline, destination),

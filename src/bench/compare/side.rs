@@ -5,22 +5,21 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::applications::Application;
-use crate::{CLOSE_DELAY, KeyArgs, Load, Run, Workload, measure};
+use crate::{CLOSE_DELAY, Run, Workload, measure};
 
 /// The unmeasured start of each round, in which the new connections fill their pipelines.
 const LEAD_IN: Duration = Duration::from_millis(200);
 
-pub(super) struct Side<'a> {
+pub(super) struct Side {
     pub args: Run,
-    pub load: &'a Load,
     root: String,
     /// Whether this benchmark run has created `root`. Any other znode of that name belongs to someone else.
     owns_root: bool,
 }
 
-impl<'a> Side<'a> {
-    pub(super) fn new(args: Run, load: &'a Load) -> Side<'a> {
-        Side { root: args.root(), args, load, owns_root: false }
+impl Side {
+    pub(super) fn new(args: Run) -> Side {
+        Side { root: args.root(), args, owns_root: false }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -59,11 +58,11 @@ impl<'a> Side<'a> {
             measure::clean_up(&args, &self.root)?;
             self.owns_root = false;
         }
-        let prepared = self.owns_root || self.load.keys.prepared;
+        let prepared = self.owns_root || self.args.requests.prepared;
         let session = (!prepared).then(|| measure::create_root(&args, &self.root)).transpose()?;
         self.owns_root |= !prepared;
-        let load = Load { keys: KeyArgs { prepared, ..self.load.keys.clone() }, ..self.load.clone() };
-        let report = load.measure(&args, &self.root, load.compile(&args, &self.root)?, session)?;
+        args.args.requests.prepared = prepared;
+        let report = args.run_load(&self.root, args.compile_mix(&self.root)?, session)?;
         match report["errors"].as_object().and_then(|errors| errors.iter().next()) {
             Some((name, count)) => Err(format!("{count} requests were answered with the error {name}")),
             None => Ok(report),
@@ -72,15 +71,15 @@ impl<'a> Side<'a> {
 
     /// Whether a round changes the znodes so much that the next round would fail, or would measure a larger tree.
     fn needs_new_znodes(&self) -> bool {
-        self.load.mix.is_some()
+        self.args.mix.is_some()
             || self.args.workload == Workload::Create
             || self.args.beside.is_some()
-            || self.load.application.application == Some(Application::Cleanup)
+            || self.args.application.application == Some(Application::Cleanup)
     }
 
     /// Deletes the znodes, as a single run does.
     pub(super) fn clean_up(&mut self) -> Result<(), String> {
-        if !self.owns_root && !self.load.keys.prepared {
+        if !self.owns_root && !self.args.requests.prepared {
             return Ok(());
         }
         measure::clean_up_after_load(&self.args, &self.root).map_err(|why| format!("{}: {why}", self.name()))

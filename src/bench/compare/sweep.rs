@@ -22,11 +22,7 @@ struct Step {
     reports: Reports,
 }
 
-pub(super) fn run(
-    sides: &mut [Side<'_>],
-    options: &CompareArgs,
-    destination: Option<Destination>,
-) -> Result<(), String> {
+pub(super) fn run(sides: &mut [Side], options: &CompareArgs, destination: Option<Destination>) -> Result<(), String> {
     sides.iter_mut().try_for_each(warm_up::run)?;
     let rounds = sides[0].args.rounds;
     let closed = measure(sides, (0..sides.len()).map(|side| (side, None)), rounds)?;
@@ -56,12 +52,12 @@ pub(super) fn run(
             warnings.push(format!("The generator sent late, and caused much of the latency of {name} at {rates}."));
         }
     }
-    let (args, title) = (&sides[0].args, identity::title(&sides[0].args, sides[0].load));
+    let (args, title) = (&sides[0].args, identity::title(&sides[0].args));
     // Draw first, because a closed standard output ends the process.
     let drawn = destination.map_or(Ok(()), |destination| destination.write(&plot::svg(&title, &curves)?));
     if args.output.json {
         let sweeps = Vec::from_iter(curves.iter().zip(highest).map(|(curve, highest)| to_json(curve, highest)));
-        let load = identity::of(args, sides[0].load)?;
+        let load = identity::of(args)?;
         outln!("{}", json!({ "load": load, "rounds": rounds, "sweeps": sweeps, "warnings": warnings }));
     } else {
         outln!("{title}, medians of {rounds} round{}", if rounds == 1 { "" } else { "s" });
@@ -73,7 +69,7 @@ pub(super) fn run(
 
 /// Measures each (side, rate) of `plan` once in each round, so that a slow period cannot spoil all rounds of one step.
 fn measure(
-    sides: &mut [Side<'_>],
+    sides: &mut [Side],
     plan: impl Iterator<Item = (usize, Option<f64>)>,
     rounds: usize,
 ) -> Result<Vec<Step>, String> {

@@ -28,9 +28,9 @@ fn parse(words: &str) -> Result<BenchCommand, String> {
 }
 
 fn identity_of(words: &str) -> identity::Identity {
-    let BenchCommand { mut args, keys, application, compare, .. } = parse(words).unwrap();
-    args.duration = Some(compare.round_duration(&args));
-    identity::of(&args, &Load { keys, application, mix: args.mix().unwrap() }).unwrap()
+    let mut args = parse(words).unwrap();
+    args.duration = Some(args.compare.round_duration(&args));
+    identity::of(&Run { mix: args.read_mix().unwrap(), args, login: None }).unwrap()
 }
 
 #[test]
@@ -120,11 +120,7 @@ fn options_that_do_not_fit_together_are_refused_before_any_connection() {
 
 #[test]
 fn a_sweep_has_few_rounds_unless_they_are_given() {
-    let rounds = |words| {
-        let BenchCommand { rounds_source, mut args, compare, .. } = parse(words).unwrap();
-        compare.choose_rounds(&mut args, rounds_source);
-        args.rounds
-    };
+    let rounds = |words| parse(words).unwrap().rounds;
     assert_eq!(["--sweep", "--sweep --rounds 21", "--save f"].map(rounds), [3, 21, 21]);
 }
 

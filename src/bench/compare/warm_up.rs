@@ -17,7 +17,7 @@ const APACHE_LIMITS: (Duration, Duration) = (Duration::from_secs(60), Duration::
 const GAIN_MIN: f64 = 1.03;
 
 /// Runs the load for `--warmup`. Without that option, runs it until the speed has stopped rising.
-pub(super) fn run(side: &mut Side<'_>) -> Result<(), String> {
+pub(super) fn run(side: &mut Side) -> Result<(), String> {
     let (shortest, longest) = match side.args.warmup {
         Some(time) => (time, time),
         None if is_apache(side) => {
@@ -37,7 +37,7 @@ pub(super) fn run(side: &mut Side<'_>) -> Result<(), String> {
 }
 
 /// Detects Apache by the version in `srvr`, the only four-letter word that Apache answers by default.
-fn is_apache(side: &Side<'_>) -> bool {
+fn is_apache(side: &Side) -> bool {
     let ask = |server: &endpoint::Endpoint| {
         let mut stream = server.connect_and_send(0, Duration::from_secs(2), b"srvr").ok()?;
         stream.finish_handshake(server.address, &server.host).ok()?;
