@@ -1,11 +1,11 @@
 //! An output file that is checked before a long run, and replaced atomically after it.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use ringkeeper_sys::durable::Draft;
+use ringkeeper_sys::durable::{self, Draft};
 
 pub(super) struct Destination {
     /// Without symbolic links, so that the rename replaces the file and not a link to it.
@@ -43,11 +43,13 @@ impl Destination {
     }
 
     fn draft(&self) -> io::Result<Draft> {
-        let temporary = self.path.with_file_name(format!(".{}", unique_name()));
+        let temporary = durable::temporary(&self.path);
+        // A run that was killed may have left this file.
+        durable::remove(&temporary)?;
         Draft::open(&self.path, temporary, OpenOptions::new().write(true).create_new(true))
     }
 
-    /// Replaces the file. If that fails, the error says where the text is instead, so that no measurement is lost.
+    /// Replaces the file. If that fails, the error contains the text, so that no measurement is lost.
     pub(super) fn write(&self, text: &str) -> Result<(), String> {
         let replace = |draft: Draft| {
             if let Ok(old) = fs::metadata(&self.path) {
@@ -55,19 +57,7 @@ impl Destination {
             }
             draft.finish_with(text.as_bytes())
         };
-        self.draft().and_then(replace).map_err(|error| {
-            let spare =
-                std::env::temp_dir().join(unique_name()).with_extension(self.path.extension().unwrap_or_default());
-            let rescue = match fs::File::create_new(&spare).and_then(|mut file| file.write_all(text.as_bytes())) {
-                Ok(()) => format!("its contents are in {}", spare.display()),
-                Err(_) => format!("its contents follow\n{text}"),
-            };
-            format!("cannot write {}: {error}; {rescue}", self.path.display())
-        })
+        let failure = |error| format!("cannot write {}: {error}; its contents follow\n{text}", self.path.display());
+        self.draft().and_then(replace).map_err(failure)
     }
-}
-
-fn unique_name() -> String {
-    let since = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    format!("ringkeeper-bench-{}-{:x}", std::process::id(), since.as_nanos())
 }

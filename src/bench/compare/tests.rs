@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 
 use clap::Parser;
 use serde_json::json;
@@ -159,9 +158,7 @@ fn a_measurement_survives_the_loss_of_its_directory() {
     let destination = Destination::check(&folder.path().join("run.json")).unwrap();
     drop(folder);
     let message = destination.write("figures").unwrap_err();
-    let spare = Path::new(message.split_once("its contents are in ").unwrap().1);
-    assert_eq!(fs::read_to_string(spare).unwrap(), "figures");
-    fs::remove_file(spare).unwrap();
+    assert!(message.ends_with("its contents follow\nfigures"), "{message}");
 }
 
 #[test]
