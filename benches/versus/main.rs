@@ -1,4 +1,4 @@
-//! Measures the published performance figures: ringkeeper beside Apache ZooKeeper and the floor (`benches/floor`).
+//! Measures the published performance figures: ringkeeper beside Apache ZooKeeper and the dummy (`benches/dummy`).
 //!
 //!     cargo bench --bench versus                                  all parts; half an hour
 //!     cargo bench --bench versus -- --quick --znodes 20000        short rounds, to see that it works
@@ -19,8 +19,8 @@
 //!     machine     the host's hardware and CPU use
 //!     table       formatting the results
 
-#[path = "../floor/mod.rs"]
-mod floor;
+#[path = "../dummy/mod.rs"]
+mod dummy;
 mod generator;
 mod machine;
 mod options;
@@ -38,7 +38,7 @@ static ALLOCATOR: ringkeeper_sys::recycler::Recycler = ringkeeper_sys::recycler:
 fn main() -> std::process::ExitCode {
     let options = options::Options::parse();
     let outcome = match &options.role {
-        Some(options::Role::Floor(args)) => floor::run(args),
+        Some(options::Role::Dummy(args)) => dummy::run(args),
         None => options.check().and_then(|()| scoreboard::run(&options)),
     };
     match outcome {

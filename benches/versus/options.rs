@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
-use crate::floor::FloorArgs;
+use crate::dummy::FloorArgs;
 use crate::scoreboard::{Part, ScoreboardArgs};
 
 /// The kinds of server that can be compared.
@@ -14,8 +14,11 @@ use crate::scoreboard::{Part, ScoreboardArgs};
 pub(crate) enum Kind {
     #[value(skip)]
     Apache,
-    FloorEpoll,
-    FloorUring,
+    // The tuning page of 0.7.0 shows the aliases. Delete them after 0.8.0.
+    #[value(alias = "floor-epoll")]
+    DummyEpoll,
+    #[value(alias = "floor-uring")]
+    DummyUring,
     /// The binary of `--before`.
     #[value(skip)]
     Before,
@@ -29,8 +32,8 @@ impl Kind {
         matches!(self, Kind::Before | Kind::Ringkeeper | Kind::RingkeeperEpoll)
     }
 
-    pub(crate) fn is_floor(self) -> bool {
-        matches!(self, Kind::FloorEpoll | Kind::FloorUring)
+    pub(crate) fn is_dummy(self) -> bool {
+        matches!(self, Kind::DummyEpoll | Kind::DummyUring)
     }
 }
 
@@ -38,8 +41,8 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Kind::Apache => "Apache",
-            Kind::FloorEpoll => "floor, epoll",
-            Kind::FloorUring => "floor, io_uring",
+            Kind::DummyEpoll => "dummy, epoll",
+            Kind::DummyUring => "dummy, io_uring",
             Kind::Before => "before",
             Kind::Ringkeeper => "ringkeeper",
             Kind::RingkeeperEpoll => "ringkeeper, epoll",
@@ -50,12 +53,12 @@ impl fmt::Display for Kind {
 /// Hidden subcommands, with which the benchmark starts its own binary as a server.
 #[derive(clap::Subcommand, Clone, Debug)]
 pub(crate) enum Role {
-    /// Serves as the floor until killed
+    /// Serves as the dummy until killed
     #[command(hide = true)]
-    Floor(FloorArgs),
+    Dummy(FloorArgs),
 }
 
-/// Compares Apache ZooKeeper and ringkeeper under the same load. A minimal server, the floor, is the baseline.
+/// Compares Apache ZooKeeper and ringkeeper under the same load. A minimal server, the dummy, is the baseline.
 #[derive(Parser, Clone, Debug)]
 #[command(name = "versus", args_conflicts_with_subcommands = true)]
 pub(crate) struct Options {
@@ -135,7 +138,7 @@ impl Options {
             true => *kind != Kind::RingkeeperEpoll,
             false => self.only.contains(kind),
         };
-        let all = [Kind::FloorEpoll, Kind::FloorUring, Kind::Before, Kind::Ringkeeper, Kind::RingkeeperEpoll];
+        let all = [Kind::DummyEpoll, Kind::DummyUring, Kind::Before, Kind::Ringkeeper, Kind::RingkeeperEpoll];
         all.into_iter().filter(asked_for).collect()
     }
 

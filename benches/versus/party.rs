@@ -10,8 +10,8 @@ use crate::server::{self, Manner, Server};
 
 /// Servers of an ensemble.
 const MEMBERS: usize = 3;
-/// The index of the leader among floors, which hold no election.
-const FLOOR_LEADER: usize = 0;
+/// The index of the leader among dummies, which hold no election.
+const DUMMY_LEADER: usize = 0;
 /// How long an ensemble may take to elect a leader.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(60);
 /// How long to wait after an ensemble's start, so that its servers can finish their startup work.
@@ -46,9 +46,9 @@ impl Party {
                 let member = Some((number + 1, lines.as_str()));
                 party.servers.push(Server::prepare(options, kind, manner, ports[0], member)?);
             }
-            if kind.is_floor() {
+            if kind.is_dummy() {
                 for (place, server) in party.servers.iter_mut().enumerate() {
-                    server.set_floor_role(place == FLOOR_LEADER, ports[1]);
+                    server.set_dummy_role(place == DUMMY_LEADER, ports[1]);
                 }
             }
         }
@@ -90,8 +90,8 @@ impl Party {
 
     /// Waits for a leader, and returns its index in `servers`.
     fn leader(&self) -> Result<usize, String> {
-        if self.kind.is_floor() {
-            return Ok(FLOOR_LEADER);
+        if self.kind.is_dummy() {
+            return Ok(DUMMY_LEADER);
         }
         let start = Instant::now();
         loop {

@@ -1,4 +1,4 @@
-//! Configures, starts, pauses and stops one server process for a benchmark: Apache, ringkeeper or the floor.
+//! Configures, starts, pauses and stops one server process for a benchmark: Apache, ringkeeper or the dummy.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -75,8 +75,8 @@ impl Server {
         Ok(Server { kind, child: None, port, dir, command, keep: options.keep })
     }
 
-    /// Makes a floor a member of an ensemble. It takes its role from the command line, because it reads no zoo.cfg.
-    pub(crate) fn set_floor_role(&mut self, leads: bool, quorum_port: u16) {
+    /// Makes a dummy a member of an ensemble. It takes its role from the command line, because it reads no zoo.cfg.
+    pub(crate) fn set_dummy_role(&mut self, leads: bool, quorum_port: u16) {
         let role = if leads { "leader" } else { "follower" };
         self.command.extend(["--role", role, "--quorum-port", &quorum_port.to_string()].map(String::from));
     }
@@ -199,7 +199,7 @@ pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>, String> {
     if found.len() == count { Ok(found) } else { Err("no free ports".into()) }
 }
 
-/// Gives Apache and ringkeeper the same settings: those of Apache's sample file, without a connection limit. The floor
+/// Gives Apache and ringkeeper the same settings: those of Apache's sample file, without a connection limit. The dummy
 /// ignores the file.
 fn zoo_cfg(options: &Options, kind: Kind, manner: &Manner, data: &Path, port: u16) -> String {
     let mut lines = vec![
@@ -228,11 +228,11 @@ fn command_line(options: &Options, kind: Kind, manner: &Manner, dir: &Path, port
             let class_path = scoreboard::apache::class_path()?;
             command.extend(["-cp", &class_path, APACHE_MAIN, &config].map(String::from));
         }
-        (Kind::FloorEpoll | Kind::FloorUring, _) => {
+        (Kind::DummyEpoll | Kind::DummyUring, _) => {
             let ourselves = std::env::current_exe().map_err(|e| format!("where is this program? {e}"))?;
-            let engine = if kind == Kind::FloorEpoll { "epoll" } else { "uring" };
+            let engine = if kind == Kind::DummyEpoll { "epoll" } else { "uring" };
             let (file, port) = (dir.join("data/log"), port.to_string());
-            command.extend([ourselves.display().to_string(), "floor".into(), "--engine".into(), engine.into()]);
+            command.extend([ourselves.display().to_string(), "dummy".into(), "--engine".into(), engine.into()]);
             command.extend(["--port".into(), port, "--file".into(), file.display().to_string()]);
         }
         (Kind::Before, _) => {

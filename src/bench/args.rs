@@ -291,13 +291,13 @@ impl Extension {
 
 impl RequestArgs {
     pub fn check(&self, args: &BenchCommand) -> Result<(), String> {
-        let has_keys = !args.is_mix() && matches!(args.measure, None | Some(Measure::Generator));
-        if !has_keys && (self.zipfian || self.prepared || self.keys_per_multi.is_some()) {
+        let has_targets = !args.is_mix() && matches!(args.measure, None | Some(Measure::Generator));
+        if !has_targets && (self.zipfian || self.prepared || self.keys_per_multi.is_some()) {
             return Err("--zipfian, --keys-per-multi and --prepared need a workload that uses --keys".into());
         }
         match (self.extension.map(Extension::is_list), args.workload) {
             (None, _) => Ok(()),
-            (Some(true), Workload::List) | (Some(false), Workload::Write | Workload::Mixed) if has_keys => Ok(()),
+            (Some(true), Workload::List) | (Some(false), Workload::Write | Workload::Mixed) if has_targets => Ok(()),
             (Some(true), _) => Err("this --extension needs --workload list".into()),
             (Some(false), _) => Err("this --extension needs --workload write or mixed".into()),
         }

@@ -50,12 +50,12 @@ pub(crate) fn measure(args: &Run) -> Result<(), String> {
             }));
         }
         let first = sample_after(args.warmup(), args, progress);
-        let window = first.and_then(|first| Ok((first, sample_after(args.duration(), args, progress)?)));
+        let period = first.and_then(|first| Ok((first, sample_after(args.duration(), args, progress)?)));
         progress.is_over.store(true, Relaxed);
         for thread in threads {
             thread.join().map_err(|_| "a client's thread died")??;
         }
-        window
+        period
     })?;
     let name = if resumes { "resumed-handshakes" } else { "handshakes" };
     report::print_measure(args, results_json(args, name, &first, &last)?);

@@ -9,7 +9,7 @@
 //! endpoint    the servers, and connecting to one
 //! wire        the generator's own jute, not shared with the server
 //! plan        workloads as templates
-//! keys        which key a request asks for: uniform or zipfian
+//! targets     which target a request asks for: uniform or zipfian
 //! mix         weighted mixes: ClickHouse's, and keeper-bench's files
 //! applications  clients that behave as real applications do
 //! session     blocking housekeeping: prepare, clean up, open many sessions
@@ -26,6 +26,15 @@
 //! report      text and JSON
 //! system      CPU time and memory of a process, affinity, file limits
 //! ```
+//!
+//! The crate has these words of its own:
+//!
+//! | word | meaning |
+//! |---|---|
+//! | period | the measured time, which follows the warm-up |
+//! | side | the servers of `--server`, or those of `--against` |
+//! | stock | the znodes that a connection creates during a run of a mix, and that its later requests read or delete |
+//! | target | a numbered znode that is created before a run, and that requests choose. The command line calls it a key |
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
@@ -37,7 +46,6 @@ pub mod compare;
 mod conn;
 mod endpoint;
 mod handshakes;
-mod keys;
 mod load;
 mod measure;
 mod mirror;
@@ -47,6 +55,7 @@ mod report;
 mod session;
 mod system;
 mod tally;
+mod targets;
 mod watches;
 pub mod wire;
 

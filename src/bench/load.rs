@@ -1,10 +1,10 @@
 //! The load threads. Each thread drives its share of the connections with one epoll loop.
 //!
-//! Only the window is measured. There are two modes:
+//! Only the period is measured. There are two modes:
 //!
 //! - Closed loop: each reply triggers the next request on its connection. The replies of one read cause one write.
 //! - Open loop (`--rate`): requests are due at fixed times, and latency counts from the due time. A stall of the server
-//!   therefore does not look like a single slow request (coordinated omission). A request that is due in the window
+//!   therefore does not look like a single slow request (coordinated omission). A request that is due in the period
 //!   counts even if it is answered later or never sent.
 //!
 //! Times of type `u64` are in nanoseconds.
@@ -25,7 +25,7 @@ use ringkeeper_wire::base::SplitMix64;
 
 /// The benchmark run fails if requests are in flight and no reply arrives for this long.
 const REPLY_TIMEOUT_NS: u64 = 30_000_000_000;
-/// How long after the end of the window the last answers may come.
+/// How long after the end of the period the last answers may come.
 const DRAIN_TIMEOUT_NS: u64 = 30_000_000_000;
 /// The interval for pinging idle connections and checking `REPLY_TIMEOUT_NS`.
 const KEEP_ALIVE_INTERVAL_NS: u64 = 500_000_000;
@@ -35,8 +35,8 @@ struct Task {
     plan: Arc<Plan>,
     /// The start of the benchmark run, from which all times count.
     run_start: Instant,
-    /// The end of the window; nothing is sent after it.
-    window_end_ns: u64,
+    /// The end of the period; nothing is sent after it.
+    period_end_ns: u64,
     /// The maximum number of requests in flight on each connection.
     outstanding: usize,
     /// Open loop: nanoseconds between two requests of this thread.
@@ -72,17 +72,17 @@ impl ThreadCpuTime {
 /// The result of a benchmark run.
 pub(crate) struct Outcome {
     pub tally: Tally,
-    /// Length of the window in seconds.
+    /// Length of the period in seconds.
     pub seconds: f64,
-    /// The servers' (average number of busy CPUs in the window, resident bytes at its end). `None` without
+    /// The servers' (average number of busy CPUs in the period, resident bytes at its end). `None` without
     /// `--server-pid`.
     pub server: Option<(f64, u64)>,
-    /// CPU seconds per second of the load threads, over the window.
+    /// CPU seconds per second of the load threads, over the period.
     pub generator_cpu: f64,
     pub beside: Option<DisturbanceReport>,
 }
 
-/// Opens the connections, runs warm-up and window, and returns what was measured.
+/// Opens the connections, runs warm-up and period, and returns what was measured.
 /// The plan's znodes must have been prepared below `root`.
 pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String> {
     let servers = endpoint::resolve(args)?;
@@ -96,9 +96,9 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
         let conn = Conn::new(one.stream, one.timeout_ms, id as u32, args.outstanding(), &plan);
         conns[id % args.threads].push(conn);
     }
-    let (window_start_ns, window_end_ns) =
+    let (period_start_ns, period_end_ns) =
         (args.warmup().as_nanos() as u64, (args.warmup() + args.duration()).as_nanos() as u64);
-    // An open loop measures the requests that were due in the window, and a closed loop those answered in it.
+    // An open loop measures the requests that were due in the period, and a closed loop those answered in it.
     let by = if args.rate.is_some() { Counted::ByDue } else { Counted::ByAnswer };
     let answered = Arc::new(AtomicU64::new(0));
     let stop = Arc::new(AtomicBool::new(false));
@@ -110,7 +110,7 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
         let task = Task {
             plan: plan.clone(),
             run_start,
-            window_end_ns,
+            period_end_ns,
             outstanding: args.outstanding(),
             interval_ns,
             // Stagger the threads, so that their requests are evenly spaced.
@@ -123,19 +123,19 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
             cpu_time: Arc::default(),
         };
         cpu_times.push(task.cpu_time.clone());
-        let mut tally = Tally::new(window_start_ns, window_end_ns, by);
+        let mut tally = Tally::new(period_start_ns, period_end_ns, by);
         threads.push(std::thread::spawn(move || {
             let outcome = run_load_thread(conns, &task, &mut tally);
             task.cpu_time.at_exit.get_or_init(|| task.cpu_time.seconds());
             outcome.map(|()| tally)
         }));
     }
-    let window = (run_start + args.warmup(), run_start + args.warmup() + args.duration());
-    let beside = disturbance.map(|disturbance| disturbance.start(window.0, window.1, stop.clone()));
+    let period = (run_start + args.warmup(), run_start + args.warmup() + args.duration());
+    let beside = disturbance.map(|disturbance| disturbance.start(period.0, period.1, stop.clone()));
     let samples = supervise(args, run_start, &threads, &cpu_times, &answered);
     // If sampling has failed, for example because of a wrong pid, stop the load threads early.
     stop.store(samples.is_err(), Ordering::Relaxed);
-    let mut total = Tally::new(window_start_ns, window_end_ns, by);
+    let mut total = Tally::new(period_start_ns, period_end_ns, by);
     let tallies: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();
     stop.store(true, Ordering::Relaxed);
     let beside = beside.map(JoinHandle::join);
@@ -176,7 +176,7 @@ impl Sample {
     }
 }
 
-/// Prints progress until the window ends. Returns the CPU and memory samples from its start and its end.
+/// Prints progress until the period ends. Returns the CPU and memory samples from its start and its end.
 fn supervise<T>(
     args: &Run,
     run_start: Instant,
@@ -234,7 +234,7 @@ fn run_load_thread(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Resu
     let (mut last_answer, mut next_housekeeping) = (clock(), 0);
     loop {
         let mut now = clock();
-        if now >= task.window_end_ns || task.stop.load(Ordering::Relaxed) {
+        if now >= task.period_end_ns || task.stop.load(Ordering::Relaxed) {
             break;
         }
         if let Some(open_loop) = &mut open_loop {
@@ -264,7 +264,7 @@ fn run_load_thread(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Resu
             last_answer = now;
             match &mut open_loop {
                 Some(open_loop) => open_loop.release_slots(number, count),
-                None if now < task.window_end_ns => {
+                None if now < task.period_end_ns => {
                     for _ in 0..count {
                         conn.issue(&task.plan, &mut rng, now);
                     }
@@ -411,10 +411,10 @@ impl OpenLoop {
         Duration::from_millis((ahead / 1_000_000).min(100))
     }
 
-    /// Requests due before the end of the window that never found a free connection.
+    /// Requests due before the end of the period that never found a free connection.
     fn count_unsent(&self, task: &Task, tally: &mut Tally) {
         let mut due = self.next_due;
-        while due < task.window_end_ns as f64 {
+        while due < task.period_end_ns as f64 {
             tally.never_sent(task.plan.predominant_kind(), due as u64);
             due += self.interval_ns;
         }

@@ -32,7 +32,7 @@ pub(crate) fn prepare(mut session: Session, args: &Run, root: &str, plan: &Plan)
         )?;
         return session.close();
     }
-    let path = |key: u64| plan::key_path(root, key as usize);
+    let path = |target: u64| plan::target_path(root, target as usize);
     match args.requests.keys_per_multi {
         Some(creates_per_multi) => {
             create_in_multis(&mut session, args.keys as u64, creates_per_multi.into(), path, &data)?
@@ -41,8 +41,9 @@ pub(crate) fn prepare(mut session: Session, args: &Run, root: &str, plan: &Plan)
     }
     if args.workload == Workload::List {
         let children = args.children as u64;
-        let path =
-            |number: u64| format!("{}/c{:05}", plan::key_path(root, (number / children) as usize), number % children);
+        let path = |number: u64| {
+            format!("{}/c{:05}", plan::target_path(root, (number / children) as usize), number % children)
+        };
         create_all(&mut session, args.keys as u64 * children, path, &data)?;
     }
     session.close()

@@ -214,8 +214,8 @@ impl Session {
         let mut last_request_bytes = 1;
         while done < count {
             out.clear();
-            let window = PIPELINE_REQUESTS.min((PIPELINE_BYTES / last_request_bytes) as u64).max(1);
-            while sent < count && sent - done < window && out.len() < PIPELINE_BYTES {
+            let in_flight_max = PIPELINE_REQUESTS.min((PIPELINE_BYTES / last_request_bytes) as u64).max(1);
+            while sent < count && sent - done < in_flight_max && out.len() < PIPELINE_BYTES {
                 let before = out.len();
                 encode(sent, xid_of(sent), &mut out);
                 last_request_bytes = out.len() - before;

@@ -1,4 +1,4 @@
-//! Collects the latencies, counts and errors of a load. Latencies and counts cover only the window.
+//! Collects the latencies, counts and errors of a load. Latencies and counts cover only the period.
 
 use std::collections::BTreeMap;
 
@@ -15,32 +15,32 @@ pub(crate) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(LATENCY_MIN_NS, LATENCY_MAX_NS, 3).expect("bounds in order")
 }
 
-/// Which requests belong to the window.
+/// Which requests belong to the period.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Counted {
-    /// Requests answered in the window (closed loop).
+    /// Requests answered in the period (closed loop).
     ByAnswer,
-    /// Requests due in the window, however late their replies (open loop). This includes slow requests near its end.
+    /// Requests due in the period, however late their replies (open loop). This includes slow requests near its end.
     ByDue,
 }
 
 /// The results of one load thread. They are merged after the benchmark run. The arrays are indexed by `Kind`: read,
 /// write.
 pub(crate) struct Tally {
-    /// The start and end of the window, in nanoseconds since the start of the benchmark run.
-    window_start_ns: u64,
-    window_end_ns: u64,
+    /// The start and end of the period, in nanoseconds since the start of the benchmark run.
+    period_start_ns: u64,
+    period_end_ns: u64,
     by: Counted,
     pub latency: [Histogram<u64>; 2],
-    /// The answered requests that belong to the window.
+    /// The answered requests that belong to the period.
     pub count: [u64; 2],
     /// All answered requests, including the warm-up. Used for the progress line.
     pub total: u64,
     /// Answers that carried an error, by code, at any time.
     pub errors: BTreeMap<i32, u64>,
-    /// Open loop: requests that were due in the window but could not even be sent in it.
+    /// Open loop: requests that were due in the period but could not even be sent in it.
     pub unsent: u64,
-    /// Open loop: the total time by which the generator itself has delayed the requests of the window.
+    /// Open loop: the total time by which the generator itself has delayed the requests of the period.
     pub send_delay_ns: u64,
     /// The replies that are not in the histogram yet, as (start time, count). Requests that are sent together and
     /// answered together have the same latency. They are counted here and recorded with one call, which saves CPU.
@@ -48,10 +48,10 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    pub(crate) fn new(window_start_ns: u64, window_end_ns: u64, by: Counted) -> Self {
+    pub(crate) fn new(period_start_ns: u64, period_end_ns: u64, by: Counted) -> Self {
         Tally {
-            window_start_ns,
-            window_end_ns,
+            period_start_ns,
+            period_end_ns,
             by,
             latency: [histogram(), histogram()],
             count: [0; 2],
@@ -89,23 +89,23 @@ impl Tally {
     #[inline]
     fn record(&mut self, kind: Kind, (start, replies): (u64, u64), now: u64) {
         let moment = if self.by == Counted::ByAnswer { now } else { start };
-        if replies == 0 || moment < self.window_start_ns || moment >= self.window_end_ns {
+        if replies == 0 || moment < self.period_start_ns || moment >= self.period_end_ns {
             return;
         }
         self.count[kind as usize] += replies;
         self.latency[kind as usize].saturating_record_n(now.saturating_sub(start), replies);
     }
 
-    /// Records a request that was due at `start` and never sent. Its latency is counted up to the end of the window.
+    /// Records a request that was due at `start` and never sent. Its latency is counted up to the end of the period.
     pub(crate) fn never_sent(&mut self, kind: Kind, start: u64) {
         self.unsent += 1;
-        self.latency[kind as usize].saturating_record(self.window_end_ns.saturating_sub(start));
+        self.latency[kind as usize].saturating_record(self.period_end_ns.saturating_sub(start));
     }
 
     /// Records that the generator has delayed a request that was due at `due`.
     #[inline]
     pub(crate) fn delayed(&mut self, due: u64, delay_ns: u64) {
-        if due >= self.window_start_ns {
+        if due >= self.period_start_ns {
             self.send_delay_ns += delay_ns;
         }
     }
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_window_counts_and_runs_are_complete() {
+    fn only_the_period_counts_and_runs_are_complete() {
         let mut tally = Tally::new(1_000, 2_000, Counted::ByAnswer);
         tally.answered(Kind::Read, 100, 500);
         tally.flush(500);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_loop_counts_what_was_due_in_the_window_however_late() {
+    fn an_open_loop_counts_what_was_due_in_the_period_however_late() {
         let mut tally = Tally::new(1_000, 2_000, Counted::ByDue);
         tally.answered(Kind::Read, 900, 1_500);
         tally.answered(Kind::Read, 1_999, 900_000);

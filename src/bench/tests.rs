@@ -80,7 +80,7 @@ fn an_error_is_counted_and_fails_the_run() {
     let tally = outcome(Fault::Error(20), &["--workload", "read"]).unwrap().tally;
     assert_eq!(tally.errors.get(&-101), Some(&4), "one on each connection");
     let mirror = Mirror::start(None, 100, Fault::Error(40)).unwrap();
-    // With ten keys, setup and cleanup send under forty requests per connection, so only the load meets the fault.
+    // With ten targets, setup and cleanup send under forty requests per connection, so only the load meets the fault.
     let message = run_command(long_args(&mirror, &["--workload", "read", "--keys", "10", "--json"])).unwrap_err();
     assert_eq!(message, "4 requests were answered with an error");
 }
@@ -107,7 +107,7 @@ fn a_lost_connection_ends_the_run() {
 #[ignore = "long"]
 fn an_open_loop_keeps_its_rate() {
     let tally = outcome(Fault::None, &["--workload", "read", "--rate", "2000"]).unwrap().tally;
-    // 400 are due in 200 ms and 3000 in 1500 ms; a busy machine shifts some over the borders of the window.
+    // 400 are due in 200 ms and 3000 in 1500 ms; a busy machine shifts some over the borders of the period.
     let expected = if checks_speed() { 300..=500 } else { 1000..=5000 };
     assert!(expected.contains(&tally.count[0]), "{}", tally.count[0]);
 }
@@ -154,19 +154,25 @@ fn first_request(mirror: &Mirror, extra_args: &[&str]) -> Vec<u8> {
 }
 
 #[test]
-fn a_multi_checks_the_key_after_the_one_that_it_sets() {
+fn a_multi_checks_the_target_after_the_one_that_it_sets() {
     let mirror = Mirror::start(None, 100, Fault::None).unwrap();
     let sent = first_request(&mirror, &["--workload", "multi", "--keys", "5"]);
-    let encoded = |key: usize| {
+    let encoded = |target: usize| {
         let mut out = Vec::new();
-        wire::multi(&mut out, 1, &plan::key_path(ROOT, (key + 1) % 5), &plan::key_path(ROOT, key), &plan::value(100));
+        wire::multi(
+            &mut out,
+            1,
+            &plan::target_path(ROOT, (target + 1) % 5),
+            &plan::target_path(ROOT, target),
+            &plan::value(100),
+        );
         out
     };
-    assert!((0..5).any(|key| encoded(key) == sent));
+    assert!((0..5).any(|target| encoded(target) == sent));
 }
 
 #[test]
-fn runs_on_prepared_keys_create_different_znodes() {
+fn runs_on_prepared_targets_create_different_znodes() {
     let mirror = Mirror::start(None, 100, Fault::None).unwrap();
     let first = |extra_args: &[&str]| first_request(&mirror, &[&["--workload", "create"], extra_args].concat());
     assert_eq!(first(&[]), first(&[]));
@@ -174,7 +180,7 @@ fn runs_on_prepared_keys_create_different_znodes() {
 }
 
 #[test]
-fn keys_are_created_in_multis_or_not_at_all() {
+fn targets_are_created_in_multis_or_not_at_all() {
     let run = |fault, extra_args: &[&str]| {
         let mirror = Mirror::start(None, 100, fault).unwrap();
         run_command(args(&mirror, &[&["--workload", "read", "--keys", "25", "--keep"], extra_args].concat()))
@@ -189,7 +195,7 @@ fn keys_are_created_in_multis_or_not_at_all() {
 }
 
 #[test]
-fn options_of_keys_are_refused_where_there_are_none() {
+fn options_of_targets_are_refused_where_there_are_none() {
     let mirror = Mirror::start(None, 100, Fault::None).unwrap();
     for [flag, value] in [["--workload", "clickhouse-read"], ["--measure", "load-znodes"]] {
         assert!(run_command(args(&mirror, &[flag, value, "--zipfian"])).unwrap_err().contains("--zipfian"));

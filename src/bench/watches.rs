@@ -182,7 +182,7 @@ fn set_watches(
     writer: &mut Session,
 ) -> Result<Value, String> {
     let znodes = args.count.div_ceil(args.connections() as u64);
-    create_all(writer, znodes, |number| plan::key_path(root, number as usize), &plan::value(args.value_bytes))?;
+    create_all(writer, znodes, |number| plan::target_path(root, number as usize), &plan::value(args.value_bytes))?;
     let mut sessions: Vec<Session> = open_sessions(args, servers)?.into_iter().map(Session::from_opened).collect();
     let rss_before = stable_memory(pids)?;
     let start = Instant::now();
@@ -190,7 +190,7 @@ fn set_watches(
         session.pipeline(
             znodes,
             |number, xid, out| {
-                wire::read(out, xid, wire::op::EXISTS, &plan::key_path(root, number as usize), true);
+                wire::read(out, xid, wire::op::EXISTS, &plan::target_path(root, number as usize), true);
             },
             |_, err, _| if err == 0 { Ok(()) } else { Err(format!("exists: {}", wire::error_name(err))) },
         )?;

@@ -166,36 +166,36 @@ def column(kind, replication_cpu, options):
         return [best_wait(leader.address, leader, event, size * options.scale, options.rounds) for size, event in EVENTS.values()]
 
 
-def floor_wait(options):
+def dummy_wait(options):
     [port] = servers.unused_ports(1)
     with tempfile.TemporaryDirectory() as folder:
-        words = ["taskset", "-c", str(FIRST), options.floor, "floor", "--engine=epoll", f"--port={port}", f"--file={folder}/log"]
-        with subprocess.Popen(words) as floor:
+        words = ["taskset", "-c", str(FIRST), options.dummy, "dummy", "--engine=epoll", f"--port={port}", f"--file={folder}/log"]
+        with subprocess.Popen(words) as dummy:
             try:
                 Client(("127.0.0.1", port)).drop()
                 return best_wait(("127.0.0.1", port), None, idle, options.scale, options.rounds)
             finally:
-                floor.kill()
+                dummy.kill()
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--scale", type=int, default=1, help="multiplies the size of each event")
     parser.add_argument("--rounds", type=int, default=3, help="the best one counts")
-    parser.add_argument("--floor", metavar="PROGRAM", help="the benchmark `versus`, which can serve as the floor")
+    parser.add_argument("--dummy", metavar="PROGRAM", help="the benchmark `versus`, which can serve as the dummy")
     options = parser.parse_args()
     if not OTHERS or os.geteuid() != 0:
         parser.error("it needs root and two CPUs")
     servers.exit_on_signal()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     os.sched_setaffinity(0, OTHERS)
-    floor = [floor_wait(options) if options.floor else "-"] + ["-"] * (len(EVENTS) - 1)
+    dummy = [dummy_wait(options) if options.dummy else "-"] + ["-"] * (len(EVENTS) - 1)
     ours = [column("ringkeeper", cpu, options) for cpu in (FIRST, OTHERS[0])]
     apache = column("apache39", OTHERS[0], options)
-    print("| longest wait of a read in ms, beside | floor | Apache | ringkeeper, replica on the shard's thread | on its own thread |")
+    print("| longest wait of a read in ms, beside | dummy | Apache | ringkeeper, replica on the shard's thread | on its own thread |")
     print("|---|--:|--:|--:|--:|")
     names = [name.format(size * options.scale) for name, (size, _) in EVENTS.items()]
-    for cells in zip(names, floor, apache, *ours, strict=True):
+    for cells in zip(names, dummy, apache, *ours, strict=True):
         print(f"| {' | '.join(cells)} |")
 
 

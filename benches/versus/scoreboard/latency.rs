@@ -7,7 +7,7 @@ use ringkeeper_bench::compare::plot::{self, Curve, Point};
 use ringkeeper_bench::compare::steps::{self, P50, P99};
 
 use super::apache::{self, Jit};
-use super::members::{APACHE, FLOOR, Members, OURS};
+use super::members::{APACHE, DUMMY, Members, OURS};
 use super::rounds::{self, Failures, Pace, RATE, Series};
 use super::{cell, titles, yes_or_no};
 use crate::options::{Kind, Options};
@@ -43,11 +43,11 @@ pub(super) fn print(members: &mut Members, failures: &mut Failures) -> Result<()
         ("128 x 16", format!("{keys} -c 128 -k 16")),
         ("a lone write", format!("{keys} --workload write -c 1")),
     ];
-    let mut floor = Series::new(closed[2].0, FLOOR, closed[2].1.clone());
-    let pairs = members.both_and(Some(&mut floor), &closed, pace, failures);
-    println!("#### Ten reads to a write\n\n{}", closed_table(options, &closed, &pairs, &floor));
-    let to_floor = pairs[2][OURS].to(options, &floor, RATE).unwrap_or("failed".into());
-    println!("For a lone write, ringkeeper's rate is to the floor's: {to_floor}.\n");
+    let mut dummy = Series::new(closed[2].0, DUMMY, closed[2].1.clone());
+    let pairs = members.both_and(Some(&mut dummy), &closed, pace, failures);
+    println!("#### Ten reads to a write\n\n{}", closed_table(options, &closed, &pairs, &dummy));
+    let to_dummy = pairs[2][OURS].to(options, &dummy, RATE).unwrap_or("failed".into());
+    println!("For a lone write, ringkeeper's rate is to the dummy's: {to_dummy}.\n");
 
     let saturation = |party: usize| pairs[1][party].median(RATE).ok_or("no round has found the saturation");
     let idle_pace = Pace::new(options, IDLE_ROUNDS, IDLE_SECONDS);
@@ -87,19 +87,19 @@ pub(super) fn print(members: &mut Members, failures: &mut Failures) -> Result<()
 }
 
 fn name(party: usize) -> String {
-    [Kind::Apache, Kind::Ringkeeper, Kind::FloorEpoll][party].to_string()
+    [Kind::Apache, Kind::Ringkeeper, Kind::DummyEpoll][party].to_string()
 }
 
 fn percentiles(series: &Series) -> [String; 4] {
     [P50[0], P99[0], P50[1], P99[1]].map(|figure| series.median(figure).map_or("-".into(), table::micros))
 }
 
-fn closed_table(options: &Options, loads: &[(&str, String)], pairs: &[[Series; 2]], floor: &Series) -> String {
+fn closed_table(options: &Options, loads: &[(&str, String)], pairs: &[[Series; 2]], dummy: &Series) -> String {
     let names = ["closed loop", "server", "operations", "ratio", "reads, p50", "p99", "writes, p50", "p99"];
     let mut text = table::heading(titles(&names));
     for (at, ((title, _), pair)) in loads.iter().zip(pairs).enumerate() {
-        // The floor runs only the last load.
-        for (party, series) in pair.iter().chain((at + 1 == loads.len()).then_some(floor)).enumerate() {
+        // The dummy runs only the last load.
+        for (party, series) in pair.iter().chain((at + 1 == loads.len()).then_some(dummy)).enumerate() {
             let ratio = series.to(options, &pair[APACHE], RATE).filter(|_| party != APACHE);
             let first = [title.to_string(), name(party), series.rate(options), ratio.unwrap_or_default()];
             text += &table::line(first.into_iter().chain(percentiles(series)));

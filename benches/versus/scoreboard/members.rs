@@ -14,8 +14,8 @@ const VALUE_BYTES: usize = 64;
 /// Indexes into `Members::parties`.
 pub(super) const APACHE: usize = 0;
 pub(super) const OURS: usize = 1;
-/// Three floors (`benches/floor`), which show the least cost of a replicated write.
-pub(super) const FLOOR: usize = 2;
+/// Three dummies (`benches/dummy`), which show the least cost of a replicated write.
+pub(super) const DUMMY: usize = 2;
 
 const YCSB: [(&str, &str); 3] = [
     ("YCSB A, 50 % reads", "--zipfian --workload mixed --read-ratio 1"),
@@ -87,7 +87,7 @@ fn start(options: &Options) -> Result<Members<'_>, String> {
         options.board.jvm_members,
         warmed.as_secs(),
     );
-    Ok(Members { options, parties: [theirs, ours, Party::start(options, Kind::FloorEpoll, &manner)?], keys })
+    Ok(Members { options, parties: [theirs, ours, Party::start(options, Kind::DummyEpoll, &manner)?], keys })
 }
 
 pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {

@@ -2,7 +2,7 @@
 //! the method. "128 x 16" means 128 connections with 16 outstanding requests each. "10:1" means ten reads per write.
 //!
 //!     applications  the loads of real applications on three members, at two sizes
-//!     standalone one server: ratios to the floor, instructions, memory, ten million znodes
+//!     standalone one server: ratios to the dummy, instructions, memory, ten million znodes
 //!     members    inserts and YCSB on three members of Apache and of ringkeeper
 //!     latency    latency at rising request rates on those members
 //!     cores      a write on one core and across two, without sockets
@@ -48,7 +48,7 @@ pub(crate) enum Part {
     Latency,
     /// The cost of a write across two cores; always measures this build, not --bin
     Cores,
-    /// Few writers compared with the floor, memory with a large host's shards, and context switches
+    /// Few writers compared with the dummy, memory with a large host's shards, and context switches
     Threads,
     /// Memory per znode on standalone Apache and ringkeeper servers
     Memory,
@@ -105,7 +105,7 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
     if options.has(Part::Bystanders) {
         let this = std::env::current_exe().map_err(|error| error.to_string())?;
         part("bystanders", &|_| {
-            print_script(options, "Bystanders", "bystanders.py", &["--floor".as_ref(), this.as_ref()])
+            print_script(options, "Bystanders", "bystanders.py", &["--dummy".as_ref(), this.as_ref()])
         });
     }
     if options.has(Part::Table) || options.has(Part::Large) {

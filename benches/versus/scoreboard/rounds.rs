@@ -86,11 +86,11 @@ impl Series {
     }
 }
 
-/// Selects the better of the floor's epoll and io_uring series: the higher rate, or the lower CPU time.
-pub(super) fn better_floor<'a>(all: &'a [(Kind, Series)], figure: &str) -> Option<&'a Series> {
-    let floors = all.iter().filter(|(kind, _)| kind.is_floor());
+/// Selects the better of the dummy's epoll and io_uring series: the higher rate, or the lower CPU time.
+pub(super) fn better_dummy<'a>(all: &'a [(Kind, Series)], figure: &str) -> Option<&'a Series> {
+    let dummies = all.iter().filter(|(kind, _)| kind.is_dummy());
     let sign = if figure == RATE { 1.0 } else { -1.0 };
-    let scored = floors.filter_map(|(_, series)| Some((sign * series.median(figure)?, series)));
+    let scored = dummies.filter_map(|(_, series)| Some((sign * series.median(figure)?, series)));
     scored.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, series)| series)
 }
 

@@ -1,4 +1,4 @@
-//! Measures a standalone server: throughput relative to the floor, instruction counts, memory, and a large tree.
+//! Measures a standalone server: throughput relative to the dummy, instruction counts, memory, and a large tree.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use crate::{generator, table};
 pub(super) const CPU: &str = "/server_cpu_s_per_million";
 const RECORD: &str = "tests/components/instructions/expected.txt";
 
-/// Each load's title, its arguments for `ringkeeper bench`, and whether it also runs on the floor.
+/// Each load's title, its arguments for `ringkeeper bench`, and whether it also runs on the dummy.
 const LOADS: [(&str, &str, bool); 6] = [
     ("reads 128 x 1", "--workload read -c 128 -k 1", true),
     ("reads 128 x 16", "--workload read -c 128 -k 16", true),
@@ -78,8 +78,8 @@ impl Rates {
         let kinds = options.kinds();
         let mut parties = Party::start_warm(options, &kinds, &Manner::plain("standalone", ""))?;
         let mut loads = Vec::new();
-        for (title, arguments, has_floor) in LOADS {
-            let takers = kinds.iter().enumerate().filter(|(_, kind)| has_floor || kind.is_ours());
+        for (title, arguments, has_dummy) in LOADS {
+            let takers = kinds.iter().enumerate().filter(|(_, kind)| has_dummy || kind.is_ours());
             let series = |place| Series::new(title, place, format!("{arguments} --root {ROOT}"));
             loads.push((title.to_owned(), takers.map(|(place, kind)| (*kind, series(place))).collect()));
         }
@@ -104,19 +104,19 @@ impl Rates {
         let [_, reads, writes, churn, few_writes, mixed, large] = std::array::from_fn(|load| load);
         let large_title = format!("10:1 with {} znodes, to the same with 1,000", grouped(options.znodes));
         // Each row is (title, load, baseline, figure). The baseline is another load on the same server, or `None` for
-        // the same load on the floor.
+        // the same load on the dummy.
         let rows = [
-            ("reads, to the floor", reads, None, RATE),
-            ("10:1, to the floor", mixed, None, RATE),
-            ("writes, to the floor", writes, None, RATE),
+            ("reads, to the dummy", reads, None, RATE),
+            ("10:1, to the dummy", mixed, None, RATE),
+            ("writes, to the dummy", writes, None, RATE),
             (&large_title, large, Some(mixed), RATE),
             ("create and delete, to setData", churn, Some(writes), RATE),
-            ("CPU for a write at 16 x 1, to the floor", few_writes, None, CPU),
+            ("CPU for a write at 16 x 1, to the dummy", few_writes, None, CPU),
         ];
         for (title, load, base, figure) in rows {
             let ratio = |kind| -> Option<String> {
                 let base =
-                    base.map_or_else(|| rounds::better_floor(&self.0[load].1, figure), |base| self.of(base, kind))?;
+                    base.map_or_else(|| rounds::better_dummy(&self.0[load].1, figure), |base| self.of(base, kind))?;
                 self.of(load, kind)?.to(options, base, figure)
             };
             row(title, ours(options).into_iter().map(ratio));

@@ -1,7 +1,7 @@
 //! Measures the overhead of the server's threads:
 //!
 //! - Memory per znode with the default number of shards for 64 CPUs and for 2.
-//! - Throughput and CPU time with few writers, relative to the floor.
+//! - Throughput and CPU time with few writers, relative to the dummy.
 //! - Context switches in an ensemble.
 
 use std::fs;
@@ -31,8 +31,8 @@ pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), St
     let cells = options.before.iter().map(|_| "-".into()).chain([ratio]).collect();
     text += &row("a znode of 100 bytes with the default shards of 64 CPUs, to those of 2", cells);
     let pace = Pace::new(options, 5, 1);
-    text += &row("writes 16 x 1, to the floor", to_floor(options, 16, RATE, pace, failures)?);
-    text += &row("CPU for a lone write, to the floor", to_floor(options, 1, CPU, pace, failures)?);
+    text += &row("writes 16 x 1, to the dummy", to_dummy(options, 16, RATE, pace, failures)?);
+    text += &row("CPU for a lone write, to the dummy", to_dummy(options, 1, CPU, pace, failures)?);
     let three = Options { ensemble: true, ..options.clone() };
     let counts = ours(options).into_iter().map(|kind| count_switches(&three, kind)).collect::<Result<Vec<_>, _>>()?;
     let titles = [
@@ -43,7 +43,7 @@ pub(super) fn print(options: &Options, failures: &mut Failures) -> Result<(), St
     for (at, title) in titles.into_iter().enumerate() {
         text += &row(title, counts.iter().map(|it| format!("{:.0}", it[at])).collect());
     }
-    println!("### Threads\n\n{}\nRatios to the floor are medians of {}.\n", table::explained(text), pace.show());
+    println!("### Threads\n\n{}\nRatios to the dummy are medians of {}.\n", table::explained(text), pace.show());
     Ok(())
 }
 
@@ -54,7 +54,7 @@ fn znode_bytes(options: &Options, cpus: usize) -> Result<f64, String> {
     number(&generator::load_znodes(options, &party, "/znodes", options.znodes)?, "bytes_per_znode")
 }
 
-fn to_floor(
+fn to_dummy(
     options: &Options,
     writers: usize,
     figure: &str,
@@ -67,7 +67,7 @@ fn to_floor(
         |at| Series::new(&format!("writes {writers} x 1"), at, format!("--workload write -c {writers} --root {ROOT}"));
     let mut all = Vec::from_iter(kinds.iter().enumerate().map(|(at, kind)| (*kind, load(at))));
     rounds::alternate(options, &mut parties, &mut Vec::from_iter(all.iter_mut().map(|(_, it)| it)), pace, failures);
-    let ratio = |series: &Series| series.to(options, rounds::better_floor(&all, figure)?, figure);
+    let ratio = |series: &Series| series.to(options, rounds::better_dummy(&all, figure)?, figure);
     Ok(all.iter().filter(|(kind, _)| kind.is_ours()).map(|(_, it)| ratio(it).unwrap_or("failed".into())).collect())
 }
 

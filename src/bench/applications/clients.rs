@@ -11,7 +11,7 @@ use ringkeeper_client::Stream;
 use serde_json::Value;
 
 use super::Behaviour;
-use super::window::Window;
+use super::period::Period;
 use crate::session::{self, ANSWER_TIMEOUT};
 use crate::wire::{self, FrameWriter, op};
 use crate::{Run, endpoint};
@@ -64,7 +64,7 @@ pub(super) struct Clients {
     /// The indexes of the clients that may have bytes to send.
     needs_flush: Vec<usize>,
     poll: Poll,
-    window: Window,
+    period: Period,
     ping_every: Duration,
     /// When the last reply or event came.
     pub now: Instant,
@@ -100,7 +100,7 @@ impl Clients {
             connections,
             needs_flush: Vec::new(),
             poll,
-            window: Window::new(args),
+            period: Period::new(args),
             ping_every,
             now: Instant::now(),
         })
@@ -137,24 +137,24 @@ impl Clients {
 
     /// Records that one operation of the application has completed.
     pub(super) fn count_operation(&mut self, began: Instant) -> Result<(), String> {
-        self.window.on_operation(began, self.now)
+        self.period.on_operation(began, self.now)
     }
 
-    /// Runs the load until the measurement window ends, then closes the sessions.
+    /// Runs the load until the measured period ends, then closes the sessions.
     pub(super) fn run(mut self, behaviour: &mut impl Behaviour) -> Result<Value, String> {
         // A load with a fixed amount of work is measured as a whole, without a warm-up.
-        behaviour.total_operations().map(|count| self.window.open_for_operations(count)).transpose()?;
+        behaviour.total_operations().map(|count| self.period.open_for_operations(count)).transpose()?;
         behaviour.send_first_requests(&mut self);
-        self.run_until(behaviour, |clients| clients.window.results.is_some())?;
+        self.run_until(behaviour, |clients| clients.period.results.is_some())?;
         (0..self.count()).for_each(|client| self.request(client, op::CLOSE_SESSION).finish());
         self.run_until(behaviour, |clients| clients.connections.iter().all(|client| client.is_closed))?;
-        Ok(self.window.results.expect("waited for above"))
+        Ok(self.period.results.expect("waited for above"))
     }
 
     fn run_until(&mut self, behaviour: &mut impl Behaviour, is_over: fn(&Clients) -> bool) -> Result<(), String> {
         let (mut events, mut buffer, mut pinged_at) = (Events::with_capacity(1024), vec![0; 256 << 10], Instant::now());
         while !is_over(self) {
-            if pinged_at.elapsed() >= self.ping_every && self.window.results.is_none() {
+            if pinged_at.elapsed() >= self.ping_every && self.period.results.is_none() {
                 pinged_at = Instant::now();
                 self.connections
                     .iter_mut()
@@ -200,7 +200,7 @@ impl Clients {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 // After the measurement the sessions are being closed, so the end of a connection is no error.
-                _ if self.window.results.is_some() => self.connections[client].is_closed = true,
+                _ if self.period.results.is_some() => self.connections[client].is_closed = true,
                 Ok(_) => return Err("the server closed a connection".into()),
                 Err(error) => return Err(format!("lost a connection while reading: {error}")),
             }
@@ -210,7 +210,7 @@ impl Clients {
 
     /// Splits the stream into frames, and keeps at most `B::KEPT_BODY_BYTES` of each body.
     fn on_bytes<B: Behaviour>(&mut self, client: usize, mut bytes: &[u8], behaviour: &mut B) -> Result<(), String> {
-        self.window.received_bytes += bytes.len() as u64;
+        self.period.received_bytes += bytes.len() as u64;
         let (mut frame, mut frame_bytes_received) =
             (std::mem::take(&mut self.connections[client].frame), self.connections[client].frame_bytes_received);
         let (kept_max, now) = (B::KEPT_BODY_BYTES + LENGTH_BYTES + wire::HEADER_BYTES, Instant::now());
@@ -243,7 +243,7 @@ impl Clients {
         behaviour: &mut impl Behaviour,
         now: Instant,
     ) -> Result<(), String> {
-        let (xid, is_load_running) = (wire::int_at(frame, 0), self.window.results.is_none());
+        let (xid, is_load_running) = (wire::int_at(frame, 0), self.period.results.is_none());
         // A ping reply must not update `self.now`, or `run_until` would never notice a stalled load.
         if xid == wire::XID_PING {
             return Ok(());

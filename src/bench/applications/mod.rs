@@ -1,16 +1,16 @@
 //! The loads of `ringkeeper bench --application`, which imitate real applications.
 //!
 //! Their clients react to replies and watch events, and their znodes are created in random order. `clients` drives the
-//! connections, and `window` measures. Each other module is one application.
+//! connections, and `period` measures. Each other module is one application.
 
 mod cleanup;
 mod clients;
 mod discovery;
 mod lock;
 mod lookups;
+mod period;
 mod tables;
 mod watches;
-mod window;
 
 use clap::ValueEnum;
 use clients::{Clients, Reply};

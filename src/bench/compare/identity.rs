@@ -17,7 +17,7 @@ pub(super) type Identity = Map<String, Value>;
 
 pub(super) fn of(args: &Run) -> Result<Identity, String> {
     let (requests, application) = (&args.requests, args.application.application);
-    let has_keys = application.is_none() && args.mix.is_none();
+    let has_targets = application.is_none() && args.mix.is_none();
     let file = args.mix.as_ref().filter(|_| args.keeper_bench.is_some());
     let outstanding = if application.is_some() { args.application.outstanding(args) } else { Some(args.outstanding()) };
     let Value::Object(mut identity) = json!({
@@ -30,10 +30,10 @@ pub(super) fn of(args: &Run) -> Result<Identity, String> {
         "threads": args.threads,
         "duration": (application != Some(Application::Cleanup)).then(|| format!("{}ms", args.duration().as_millis())),
         "rate": args.rate,
-        "keys": has_keys.then_some(args.keys),
-        "value-bytes": has_keys.then_some(args.value_bytes),
-        "read-ratio": (has_keys && args.workload == Workload::Mixed).then_some(args.read_ratio),
-        "children": (has_keys && args.workload == Workload::List).then_some(args.children),
+        "keys": has_targets.then_some(args.keys),
+        "value-bytes": has_targets.then_some(args.value_bytes),
+        "read-ratio": (has_targets && args.workload == Workload::Mixed).then_some(args.read_ratio),
+        "children": (has_targets && args.workload == Workload::List).then_some(args.children),
         "zipfian": requests.zipfian.then_some(true),
         "linearizable": requests.linearizable.then_some(true),
         "extension": requests.extension.map(name),

@@ -15,8 +15,8 @@ pub(crate) struct Mix {
     /// The znodes that must exist before the first request, parents first.
     pub znodes: Vec<Znode>,
     pub(super) requests: WeightedOps,
-    /// The number of pools that each connection has.
-    pub(super) pools: usize,
+    /// The number of stocks that each connection has.
+    pub(super) stocks: usize,
     /// Random values are slices of this.
     pub(super) random_bytes: Vec<u8>,
     pub(super) connections: usize,
@@ -30,11 +30,11 @@ pub(super) struct WeightedOps {
     pub cumulative_weights: Vec<u64>,
 }
 
-/// The znodes that a request chooses from. `setup_indexes` has indexes into `Mix::znodes`, and `pools` has pool
+/// The znodes that a request chooses from. `setup_indexes` has indexes into `Mix::znodes`, and `stocks` has stock
 /// numbers.
 pub(super) struct Paths {
     pub setup_indexes: Vec<u32>,
-    pub pools: Vec<usize>,
+    pub stocks: Vec<usize>,
 }
 
 pub(super) enum Data {
@@ -44,14 +44,14 @@ pub(super) enum Data {
 
 pub(super) enum Op {
     /// Creates a child of a random parent from `under`, which has indexes into `Mix::znodes`, and remembers it in
-    /// `pool`.
-    /// With the probability `delete_threshold` / 2^32 it deletes a znode from that pool instead, if the pool has any.
+    /// `stock`.
+    /// With the probability `delete_threshold` / 2^32 it deletes a znode from that stock instead, if the stock has any.
     Create {
         under: Vec<u32>,
         name_length: Size,
         data: Data,
         delete_threshold: u64,
-        pool: Option<usize>,
+        stock: Option<usize>,
     },
     Set {
         at: Paths,
@@ -78,18 +78,18 @@ impl Mix {
     pub(crate) fn new(spec: &Spec, root: &str, connections: usize) -> Result<Mix, String> {
         let mut compiler = Compiler {
             setup: Setup::new(root, &spec.setup, spec.seed),
-            pools: HashMap::new(),
-            pool_count: 0,
+            stocks: HashMap::new(),
+            stock_count: 0,
             value_bytes_max: 0,
         };
-        compiler.find_pools(&spec.requests);
+        compiler.find_stocks(&spec.requests);
         let requests = compiler.choice(&spec.requests, Nesting::TopLevel)?;
         let path_bytes_max = compiler.setup.znodes.iter().map(|znode| znode.path.len()).max().unwrap_or_default();
         let parts = parts_max(&spec.requests);
         let name_bytes_max = name_bytes_max(&spec.requests);
         Ok(Mix {
             requests,
-            pools: compiler.pool_count,
+            stocks: compiler.stock_count,
             // The extra 64 KiB let values start at different offsets.
             random_bytes: plan::value(compiler.value_bytes_max + (64 << 10)),
             connections,
@@ -176,15 +176,15 @@ enum Nesting {
 
 struct Compiler {
     setup: Setup,
-    /// The pool number of each source that creates add to.
-    pools: HashMap<Source, usize>,
-    pool_count: usize,
+    /// The stock number of each source that creates add to.
+    stocks: HashMap<Source, usize>,
+    stock_count: usize,
     value_bytes_max: usize,
 }
 
 impl Compiler {
-    /// Gives a pool to each create whose znodes are later used or deleted. Other znodes need not be remembered.
-    fn find_pools(&mut self, requests: &[Weighted]) {
+    /// Gives a stock to each create whose znodes are later used or deleted. Other znodes need not be remembered.
+    fn find_stocks(&mut self, requests: &[Weighted]) {
         let used_sources: Vec<&Source> = flatten_multis(requests)
             .filter_map(|request| match request {
                 Request::Set { at, .. } | Request::Get { at, .. } | Request::List { at, .. } => Some(at),
@@ -195,16 +195,16 @@ impl Compiler {
         for request in flatten_multis(requests) {
             let Request::Create { under, tag, remove_factor, .. } = request else { continue };
             let Some(set) = source_of_created(under, tag.as_ref()) else { continue };
-            if (*remove_factor > 0.0 || used_sources.contains(&&set)) && !self.pools.contains_key(&set) {
-                let pool = self.new_pool();
-                self.pools.insert(set, pool);
+            if (*remove_factor > 0.0 || used_sources.contains(&&set)) && !self.stocks.contains_key(&set) {
+                let stock = self.new_stock();
+                self.stocks.insert(set, stock);
             }
         }
     }
 
-    fn new_pool(&mut self) -> usize {
-        self.pool_count += 1;
-        self.pool_count - 1
+    fn new_stock(&mut self) -> usize {
+        self.stock_count += 1;
+        self.stock_count - 1
     }
 
     fn choice(&mut self, requests: &[Weighted], nesting: Nesting) -> Result<WeightedOps, String> {
@@ -224,18 +224,18 @@ impl Compiler {
     fn op(&mut self, request: &Request, nesting: Nesting) -> Result<Op, String> {
         Ok(match request {
             Request::Create { under, name_length, data, remove_factor, tag } => {
-                let pool = match source_of_created(under, tag.as_ref()) {
-                    Some(set) => self.pools.get(&set).copied(),
-                    // No other request can select these znodes, but this create needs a pool to delete from.
-                    None if *remove_factor > 0.0 => Some(self.new_pool()),
+                let stock = match source_of_created(under, tag.as_ref()) {
+                    Some(set) => self.stocks.get(&set).copied(),
+                    // No other request can select these znodes, but this create needs a stock to delete from.
+                    None if *remove_factor > 0.0 => Some(self.new_stock()),
                     None => None,
                 };
                 let under = self.paths(under)?;
-                if !under.pools.is_empty() {
+                if !under.stocks.is_empty() {
                     return Err("a `create` below the znodes of another `create` is not supported".into());
                 }
                 let (data, delete_threshold) = (self.data(data)?, probability_threshold(*remove_factor));
-                Op::Create { under: under.setup_indexes, name_length: *name_length, data, delete_threshold, pool }
+                Op::Create { under: under.setup_indexes, name_length: *name_length, data, delete_threshold, stock }
             }
             Request::Set { at, data } => Op::Set { at: self.paths(at)?, data: self.data(data)? },
             Request::Get { at, watch } => {
@@ -274,15 +274,15 @@ impl Compiler {
         Ok(data)
     }
 
-    /// Resolves `sources` to znodes of the setup and to pools. Fails for a source that could never contain a znode.
+    /// Resolves `sources` to znodes of the setup and to stocks. Fails for a source that could never contain a znode.
     fn paths(&mut self, sources: &[Source]) -> Result<Paths, String> {
-        let mut paths = Paths { setup_indexes: Vec::new(), pools: Vec::new() };
+        let mut paths = Paths { setup_indexes: Vec::new(), stocks: Vec::new() };
         for source in sources {
             let members = self.setup.matching_indexes(source);
-            let pool = self.pools.get(source).copied();
-            paths.pools.extend(pool);
+            let stock = self.stocks.get(source).copied();
+            paths.stocks.extend(stock);
             match source {
-                _ if pool.is_some() || !members.is_empty() => paths.setup_indexes.extend(members),
+                _ if stock.is_some() || !members.is_empty() => paths.setup_indexes.extend(members),
                 Source::ChildrenOf(path) => {
                     return Err(format!("`children_of: {path}`: the setup makes no children there"));
                 }

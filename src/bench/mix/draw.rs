@@ -19,16 +19,16 @@ pub(crate) struct ConnState {
     /// Requests it has issued.
     pub step: u64,
     names_generated: u64,
-    /// The znodes that the connection has created and not deleted. A request chooses from a pool, such as the children
+    /// The znodes that the connection has created and not deleted. A request chooses from a stock, such as the children
     /// of one parent.
-    pools: Vec<Vec<ZnodeRef>>,
+    stocks: Vec<Vec<ZnodeRef>>,
     /// The path of the request that is being written.
     path: Vec<u8>,
 }
 
 impl ConnState {
     pub(crate) fn new(conn: u32) -> ConnState {
-        ConnState { conn, step: 0, names_generated: 0, pools: Vec::new(), path: Vec::new() }
+        ConnState { conn, step: 0, names_generated: 0, stocks: Vec::new(), path: Vec::new() }
     }
 }
 
@@ -42,14 +42,14 @@ enum ZnodeRef {
 impl Mix {
     /// The first state of connection `conn`: no znode is created yet.
     pub(crate) fn new_conn_state(&self, conn: u32) -> ConnState {
-        ConnState { pools: vec![Vec::new(); self.pools], ..ConnState::new(conn) }
+        ConnState { stocks: vec![Vec::new(); self.stocks], ..ConnState::new(conn) }
     }
 
     /// Appends the connection's next request to `out`, and returns its kind.
     // Not inlined, so that `Plan::next` stays small for the template workloads.
     #[inline(never)]
     pub(crate) fn next(&self, rng: &mut SplitMix64, state: &mut ConnState, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
-        // A request is unavailable only while its pools are empty. But every pool is filled by some create in the mix,
+        // A request is unavailable only while its stocks are empty. But every stock is filled by some create in the mix,
         // and a create is always available. So `draw` always finds a request.
         let chosen = self.requests.draw(rng, state).expect("a request that can be asked");
         let multi = match chosen {
@@ -102,13 +102,13 @@ impl Mix {
         write: impl FnOnce(Ask<'_>) -> T,
     ) -> T {
         match op {
-            Op::Create { under, name_length, data, delete_threshold, pool } => {
+            Op::Create { under, name_length, data, delete_threshold, stock } => {
                 // A configured share of the creates (`delete_threshold` out of 2^32) deletes an earlier znode instead.
-                if let Some(pool) = pool.map(|pool| &mut state.pools[pool])
-                    && !pool.is_empty()
+                if let Some(stock) = stock.map(|stock| &mut state.stocks[stock])
+                    && !stock.is_empty()
                     && rng.below(1 << 32) < *delete_threshold
                 {
-                    let znode = pool.swap_remove(rng.below(pool.len() as u64) as usize);
+                    let znode = stock.swap_remove(rng.below(stock.len() as u64) as usize);
                     self.write_path(znode, &mut state.path);
                     return write(Ask::Delete { path: &state.path });
                 }
@@ -118,8 +118,8 @@ impl Mix {
                 let name_length = name_length.draw(rng) as u16;
                 let under = under[rng.below(under.len() as u64) as usize];
                 let znode = ZnodeRef::Created { under, name_length, number };
-                if let Some(pool) = pool {
-                    state.pools[*pool].push(znode);
+                if let Some(stock) = stock {
+                    state.stocks[*stock].push(znode);
                 }
                 self.write_path(znode, &mut state.path);
                 write(Ask::Create { path: &state.path, data: self.value(data, rng) })
@@ -199,7 +199,7 @@ impl Op {
 
 impl Paths {
     fn count(&self, state: &ConnState) -> usize {
-        self.setup_indexes.len() + self.pools.iter().map(|pool| state.pools[*pool].len()).sum::<usize>()
+        self.setup_indexes.len() + self.stocks.iter().map(|stock| state.stocks[*stock].len()).sum::<usize>()
     }
 
     /// Chooses a random znode. There must be at least one.
@@ -209,10 +209,10 @@ impl Paths {
             return ZnodeRef::Setup(*number);
         }
         at -= self.setup_indexes.len();
-        for pool in &self.pools {
-            match state.pools[*pool].get(at) {
+        for stock in &self.stocks {
+            match state.stocks[*stock].get(at) {
                 Some(znode) => return *znode,
-                None => at -= state.pools[*pool].len(),
+                None => at -= state.stocks[*stock].len(),
             }
         }
         unreachable!("a number below the count")

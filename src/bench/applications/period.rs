@@ -1,6 +1,6 @@
-//! The measurement window of an `--application` load.
+//! The measured period of an `--application` load.
 //!
-//! The window opens and closes at the completion of an operation. It therefore covers a whole number of operations,
+//! The period opens and closes at the completion of an operation. It therefore covers a whole number of operations,
 //! even if they are slow.
 
 use std::time::{Duration, Instant};
@@ -10,20 +10,20 @@ use serde_json::{Value, json};
 
 use crate::{BenchCommand, report, system, tally};
 
-pub(super) struct Window {
+pub(super) struct Period {
     warmup: Duration,
     duration: Duration,
-    /// If set, the window closes after this many operations, and `duration` is ignored.
+    /// If set, the period closes after this many operations, and `duration` is ignored.
     operations: Option<u64>,
     server_pids: Vec<u32>,
     /// When the first operation completed. The warm-up starts then, so that it excludes the clients' setup.
     warmup_started_at: Option<Instant>,
-    /// The sample taken when the window opened.
+    /// The sample taken when the period opened.
     start_sample: Option<Sample>,
     latency: Histogram<u64>,
     /// The bytes received from the servers. The event loop adds to it, and the end of the warm-up resets it.
     pub received_bytes: u64,
-    /// The report, once the window has ended.
+    /// The report, once the period has ended.
     pub results: Option<Value>,
 }
 
@@ -34,9 +34,9 @@ struct Sample {
     generator_cpu: f64,
 }
 
-impl Window {
-    pub(super) fn new(args: &BenchCommand) -> Window {
-        Window {
+impl Period {
+    pub(super) fn new(args: &BenchCommand) -> Period {
+        Period {
             warmup: args.warmup(),
             duration: args.duration(),
             server_pids: args.server_pid.clone(),
@@ -49,7 +49,7 @@ impl Window {
         }
     }
 
-    /// Opens the window now, without a warm-up. It closes after the given number of operations.
+    /// Opens the period now, without a warm-up. It closes after the given number of operations.
     pub(super) fn open_for_operations(&mut self, operations: u64) -> Result<(), String> {
         (self.start_sample, self.operations) = (Some(self.sample(Instant::now())?), Some(operations));
         Ok(())
@@ -60,7 +60,7 @@ impl Window {
         Ok(Sample { at, server_cpu: system::cpu_seconds(&self.server_pids)?, generator_cpu })
     }
 
-    /// Records a completed operation. Opens the window after the warm-up, and closes it when it is full.
+    /// Records a completed operation. Opens the period after the warm-up, and closes it when it is full.
     pub(super) fn on_operation(&mut self, began: Instant, now: Instant) -> Result<(), String> {
         let Some(start_sample) = &self.start_sample else {
             if now - *self.warmup_started_at.get_or_insert(now) >= self.warmup {

@@ -1,4 +1,4 @@
-//! The epoll event loop of the floor. The loop is edge-triggered, and normally makes one receive and one send per
+//! The epoll event loop of the dummy. The loop is edge-triggered, and normally makes one receive and one send per
 //! client in each iteration.
 
 use std::io;

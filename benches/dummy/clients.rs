@@ -1,4 +1,4 @@
-//! The client connections of the floor. Each request gets a constant reply. The reply to a write is held back until the
+//! The client connections of the dummy. Each request gets a constant reply. The reply to a write is held back until the
 //! write's batch is on disk, or, in an ensemble, until it is committed.
 
 use std::collections::VecDeque;

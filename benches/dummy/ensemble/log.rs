@@ -1,4 +1,4 @@
-//! Group commit of proposals on one of three floors. While one batch is being written, new proposals are collected in
+//! Group commit of proposals on one of three dummies. While one batch is being written, new proposals are collected in
 //! the next batch.
 
 use std::io;

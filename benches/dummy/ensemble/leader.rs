@@ -1,4 +1,4 @@
-//! The leader of three floors. It proposes each batch of writes to both followers, and commits the batch when any two
+//! The leader of three dummies. It proposes each batch of writes to both followers, and commits the batch when any two
 //! members have it on disk.
 
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! Group commit for the floor. While one batch is being written, new writes are collected in the next batch.
+//! Group commit for the dummy. While one batch is being written, new writes are collected in the next batch.
 //!
 //! `dirty` lists the clients that may have replies to send.
 

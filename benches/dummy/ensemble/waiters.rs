@@ -1,4 +1,4 @@
-//! The clients that wait for a commit on one of three floors.
+//! The clients that wait for a commit on one of three dummies.
 //!
 //! Here a batch departs when it is proposed or forwarded, and lands when it is committed. Batches have rising numbers,
 //! and several may be under way.

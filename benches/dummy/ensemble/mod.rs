@@ -1,4 +1,4 @@
-//! The event loop of a member of an ensemble of three floors. The members do only what Zab's broadcast needs, so they
+//! The event loop of a member of an ensemble of three dummies. The members do only what Zab's broadcast needs, so they
 //! show the least cost of a replicated write.
 //!
 //! The roles are fixed, and there is no election or recovery. A zxid here numbers a whole batch of writes.
@@ -80,7 +80,7 @@ pub(super) fn join(role: Role, port: u16) -> io::Result<Joined> {
 impl Joined {
     /// Runs the event loop until an error occurs.
     pub(super) fn serve(self, listener: TcpListener, disk: Disk, answers: &Answers) -> io::Result<()> {
-        // The real server's threads do the same. Otherwise it would beat the floor on a CPU with busy neighbours.
+        // The real server's threads do the same. Otherwise it would beat the dummy on a CPU with busy neighbours.
         ringkeeper_server::ask_for_short_slices();
         let member = Member {
             clients: Clients::new(),
@@ -149,7 +149,7 @@ impl Member {
 
     /// Starts the turn's output, with the work that takes longest first: other members, the disk, and then replies.
     ///
-    /// Like a single floor, this thread writes the batch itself if no client needs serving meanwhile, which saves two
+    /// Like a single dummy, this thread writes the batch itself if no client needs serving meanwhile, which saves two
     /// context switches. Its own disk is then part of that batch's quorum.
     fn finish_turn(&mut self, role: &mut impl Broadcast, links: &mut [Link]) -> io::Result<()> {
         loop {

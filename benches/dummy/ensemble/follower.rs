@@ -1,4 +1,4 @@
-//! A follower among three floors. It acknowledges each proposal that is on its disk. It forwards its clients' writes,
+//! A follower among three dummies. It acknowledges each proposal that is on its disk. It forwards its clients' writes,
 //! and answers them when the leader commits them.
 
 use std::collections::VecDeque;
@@ -42,7 +42,7 @@ impl Broadcast for Follower {
     fn advance(&mut self, member: &mut Member, links: &mut [Link]) -> io::Result<()> {
         let leader = &mut links[0];
         if leader.socket().is_none() {
-            return Err(io::Error::other("the leader is gone, and floors hold no election"));
+            return Err(io::Error::other("the leader is gone, and dummies hold no election"));
         }
         if self.acknowledged < member.log.durable() {
             self.acknowledged = member.log.durable();

@@ -1,32 +1,32 @@
-//! Chooses the key for each request of the load, with a uniform or a zipfian distribution.
+//! Chooses the target for each request of the load, with a uniform or a zipfian distribution.
 
 use ringkeeper_wire::base::SplitMix64;
 
-/// Draws numbers below `keys`.
-pub(crate) struct Keys {
-    keys: u64,
+/// Draws numbers below `targets`.
+pub(crate) struct Targets {
+    targets: u64,
     zipfian: Option<Zipfian>,
 }
 
-impl Keys {
-    pub(crate) fn new(keys: usize, zipfian: bool) -> Keys {
-        Keys { keys: keys as u64, zipfian: zipfian.then(Zipfian::new) }
+impl Targets {
+    pub(crate) fn new(targets: usize, zipfian: bool) -> Targets {
+        Targets { targets: targets as u64, zipfian: zipfian.then(Zipfian::new) }
     }
 
-    /// The next key, and 32 random bits that do not depend on it.
+    /// The next target, and 32 random bits that do not depend on it.
     #[inline]
     pub(crate) fn draw(&self, rng: &mut SplitMix64) -> (usize, u64) {
         let random = rng.next_u64();
-        let key = match &self.zipfian {
-            // Scales the high 32 bits to the number of keys, without a division.
-            None => ((random >> 32) * self.keys) >> 32,
-            Some(zipfian) => fnv1a_abs(zipfian.rank(rng.next_u64())) % self.keys,
+        let target = match &self.zipfian {
+            // Scales the high 32 bits to the number of targets, without a division.
+            None => ((random >> 32) * self.targets) >> 32,
+            Some(zipfian) => fnv1a_abs(zipfian.rank(rng.next_u64())) % self.targets,
         };
-        (key as usize, random & 0xffff_ffff)
+        (target as usize, random & 0xffff_ffff)
     }
 }
 
-/// Ranks as YCSB's `ScrambledZipfianGenerator` draws them: among ten billion, however many keys there are.
+/// Ranks as YCSB's `ScrambledZipfianGenerator` draws them: among ten billion, however many targets there are.
 struct Zipfian {
     /// YCSB calls this `zeta2theta`.
     first_two_weights: f64,
@@ -63,7 +63,7 @@ impl Zipfian {
     }
 }
 
-/// The absolute value of the FNV-1a hash, as in YCSB. It spreads the popular keys over the key space.
+/// The absolute value of the FNV-1a hash, as in YCSB. It spreads the popular targets over the whole range.
 #[inline]
 fn fnv1a_abs(rank: u64) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
@@ -76,21 +76,21 @@ mod tests {
 
     const DRAWS: usize = 400_000;
 
-    /// The share of each key, the largest first.
-    fn shares(keys: usize, zipfian: bool) -> Vec<f64> {
-        let (from, mut rng, mut counts) = (Keys::new(keys, zipfian), SplitMix64(1), vec![0; keys]);
+    /// The share of each target, the largest first.
+    fn shares(targets: usize, zipfian: bool) -> Vec<f64> {
+        let (from, mut rng, mut counts) = (Targets::new(targets, zipfian), SplitMix64(1), vec![0; targets]);
         (0..DRAWS).for_each(|_| counts[from.draw(&mut rng).0] += 1);
         counts.sort_unstable_by(|a, b| b.cmp(a));
         counts.into_iter().map(|count| f64::from(count) / DRAWS as f64).collect()
     }
 
     #[test]
-    fn uniform_keys_are_equally_popular() {
+    fn uniform_targets_are_equally_popular() {
         assert!(shares(10, false).iter().all(|share| (0.095..0.105).contains(share)));
     }
 
     #[test]
-    fn zipfian_keys_are_as_popular_as_the_law_says() {
+    fn zipfian_targets_are_as_popular_as_the_law_says() {
         let shares = shares(1_000_000, true);
         let law = |ranks: u32| (1..=ranks).map(|n| f64::from(n).powf(-Zipfian::THETA) / Zipfian::ZETA).sum::<f64>();
         for ranks in [1, 2, 1000] {

@@ -1,4 +1,4 @@
-//! The log file of the floor. A thread writes whole blocks to a preallocated file with O_DIRECT and O_DSYNC, and wraps
+//! The log file of the dummy. A thread writes whole blocks to a preallocated file with O_DIRECT and O_DSYNC, and wraps
 //! around at the end of the file.
 //!
 //! The io_uring engine uses this thread too. On a busy machine, writing through io_uring about doubled the median

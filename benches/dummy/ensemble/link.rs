@@ -1,4 +1,4 @@
-//! The TCP connection between the leader and a follower of three floors. Messages are queued, so that several share one
+//! The TCP connection between the leader and a follower of three dummies. Messages are queued, so that several share one
 //! send and a stopped member blocks nobody.
 
 use std::io;
@@ -78,7 +78,7 @@ impl<'a> Message<'a> {
             PROPOSAL => Message::Proposal { zxid, forwarded: (forwarded > 0).then_some(forwarded), writes },
             ACK => Message::Ack { zxid },
             COMMIT => Message::Commit { zxid },
-            _ => return Err(io::Error::other("something other than a floor is on the quorum port")),
+            _ => return Err(io::Error::other("something other than a dummy is on the quorum port")),
         };
         Ok(Some((message, rest)))
     }
@@ -197,7 +197,7 @@ impl Link {
     }
 
     fn close(&mut self, why: &str) {
-        eprintln!("floor: lost a member: {why}");
+        eprintln!("dummy: lost a member: {why}");
         *self = Link::default();
     }
 }

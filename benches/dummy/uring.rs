@@ -1,4 +1,4 @@
-//! The io_uring event loop of the floor. Accept and receive are multishot. One system call submits all sends of a turn,
+//! The io_uring event loop of the dummy. Accept and receive are multishot. One system call submits all sends of a turn,
 //! and waits for new events.
 //!
 //! A send never blocks (MSG_DONTWAIT), and posts no completion if it succeeds in full. So the call wakes up only for
@@ -203,7 +203,7 @@ impl Engine<'_> {
             let id = self.clients.insert(result as u32, Link::default());
             self.receive(id)?;
         } else {
-            eprintln!("floor: a connection was not accepted: {}", io::Error::from_raw_os_error(-result));
+            eprintln!("dummy: a connection was not accepted: {}", io::Error::from_raw_os_error(-result));
         }
         if more { Ok(()) } else { self.accept() }
     }

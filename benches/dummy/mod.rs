@@ -1,8 +1,8 @@
-//! The floor: the benchmarks use it to show the cost of network and disk I/O alone.
+//! The *dummy* is a minimal server. The benchmarks use it to show the cost of network and disk I/O alone.
 //!
-//! The floor reads requests from sockets, makes writes durable in batches, and sends constant replies. It has no tree,
+//! The dummy reads requests from sockets, makes writes durable in batches, and sends constant replies. It has no tree,
 //! sessions, watches, validation or recovery. No real server on the same kernel can be much faster, so a server's
-//! distance from the floor shows the cost of its own work. The floor supports both epoll and io_uring, because either
+//! distance from the dummy shows the cost of its own work. The dummy supports both epoll and io_uring, because either
 //! may be faster on a given machine.
 //!
 //! A batch *departs* when it is submitted to the disk. The *bell* is the eventfd with which the disk thread reports
@@ -11,11 +11,11 @@
 //!     clients   splits requests, and queues replies
 //!     commit    group commit
 //!     disk      the preallocated log file, and the thread that writes it
-//!     ensemble  a member of three floors that replicate their writes, on epoll only
+//!     ensemble  a member of three dummies that replicate their writes, on epoll only
 //!     epoll     an event loop with one receive and one send per client and iteration
 //!     uring     an event loop with one system call per iteration
 //!
-//! `versus` starts it as `versus floor --engine epoll --port 2181 --file PATH`. For an ensemble, start one with
+//! `versus` starts it as `versus dummy --engine epoll --port 2181 --file PATH`. For an ensemble, start one with
 //! `--role leader` and two with `--role follower`, in any order, and give all three the same `--quorum-port`.
 
 mod clients;
@@ -63,7 +63,7 @@ pub(crate) struct FloorArgs {
 /// Serves until it is killed.
 pub(crate) fn run(args: &FloorArgs) -> Result<(), String> {
     if args.role.is_some() && args.engine != Engine::Epoll {
-        return Err("a floor with --role has no io_uring engine; use --engine epoll".into());
+        return Err("a dummy with --role has no io_uring engine; use --engine epoll".into());
     }
     // Grow the file descriptor table now. Otherwise its growth would delay the first thousand connections.
     ringkeeper_server::make_room();
@@ -84,5 +84,5 @@ pub(crate) fn run(args: &FloorArgs) -> Result<(), String> {
         (None, Engine::Epoll) => epoll::serve(listener, commit::Commit::new(disk), &answers),
         (None, Engine::Uring) => uring::serve(listener, commit::Commit::new(disk), &answers),
     }
-    .map_err(|e| format!("floor on {:?}: {e}", args.engine))
+    .map_err(|e| format!("dummy on {:?}: {e}", args.engine))
 }
