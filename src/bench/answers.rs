@@ -77,7 +77,7 @@ impl Answers {
     }
 
     /// The reply to a multi whose first operation failed with NoNode.
-    pub fn to_failed_multi(&self) -> &[u8] {
+    pub(crate) fn to_failed_multi(&self) -> &[u8] {
         &self.failed_multi
     }
 }

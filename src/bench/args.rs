@@ -20,7 +20,7 @@ const SWEEP_ROUNDS: &str = "3";
 
 /// The requests that the server gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum Workload {
+pub(crate) enum Workload {
     /// getData of random keys
     Read,
     /// setData of random keys
@@ -61,7 +61,7 @@ pub enum Workload {
 
 /// A second load that interferes with the measured load. It has its own thread and connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum Beside {
+pub(crate) enum Beside {
     /// Once a second, 1,000 clients connect at the same time and disconnect
     ConnectStorm,
     /// A setData of 900 kB, four times a second
@@ -74,7 +74,7 @@ pub enum Beside {
 
 /// One-shot measurements instead of load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum Measure {
+pub(crate) enum Measure {
     /// Resident bytes of the server per idle session (needs --server-pid and --connections)
     IdleSessions,
     /// Time from sending a setData until all --connections watchers of the znode are notified
@@ -142,85 +142,85 @@ and kernel threads.")]
 pub struct BenchCommand {
     /// Servers as host:port[,host:port...]; connections are spread over them [default: 127.0.0.1:2181]
     #[arg(long, short = 's', value_name = "HOST:PORT")]
-    pub server: Option<String>,
+    pub(crate) server: Option<String>,
     /// Number of connections, each with its own session [default: 128, or 50 if the server accepts fewer]
     #[arg(long, short = 'c', value_name = "N")]
-    pub connections: Option<usize>,
+    pub(crate) connections: Option<usize>,
     /// Requests in flight per connection [default: 1]
     #[arg(long, short = 'k', value_name = "K")]
-    pub outstanding: Option<usize>,
+    pub(crate) outstanding: Option<usize>,
     /// How long to measure, after the warm-up [default: 10s, or 1s for each round of a comparison or sweep]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
-    pub duration: Option<Duration>,
+    pub(crate) duration: Option<Duration>,
     /// How long to run before measuring [default: 2s; in a comparison or sweep, until the speed is steady]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
-    pub warmup: Option<Duration>,
+    pub(crate) warmup: Option<Duration>,
     /// Number of keys, which are the znodes that requests choose from
     #[arg(long, default_value_t = 1000, value_name = "N")]
-    pub keys: usize,
+    pub(crate) keys: usize,
     /// Bytes of data in a znode
     #[arg(long, default_value_t = 100, value_name = "BYTES")]
-    pub value_bytes: usize,
+    pub(crate) value_bytes: usize,
     /// The requests to send
     #[arg(long, value_enum, default_value_t = Workload::Mixed)]
-    pub workload: Workload,
+    pub(crate) workload: Workload,
     /// Take the znodes and requests from this keeper-bench configuration instead of a --workload
     #[arg(long, conflicts_with_all = ["workload", "measure"], value_name = "FILE.yaml")]
-    pub keeper_bench: Option<PathBuf>,
+    pub(crate) keeper_bench: Option<PathBuf>,
     /// Run this interfering load during the measurement
     #[arg(long, value_enum, conflicts_with = "measure", value_name = "WHAT")]
-    pub beside: Option<Beside>,
+    pub(crate) beside: Option<Beside>,
     /// Reads per write in a mixed load
     #[arg(long, default_value_t = 10.0, value_name = "RATIO")]
-    pub read_ratio: f64,
+    pub(crate) read_ratio: f64,
     /// Number of children of each key, for --workload list
     #[arg(long, default_value_t = 10, value_name = "N")]
-    pub children: usize,
+    pub(crate) children: usize,
     /// Open loop: total requests per second, whether or not the server keeps up
     #[arg(long, value_name = "PER_SECOND")]
-    pub rate: Option<f64>,
+    pub(crate) rate: Option<f64>,
     /// Load threads; one is enough for some millions of operations per second
     #[arg(long, default_value_t = 1, value_name = "N")]
-    pub threads: usize,
+    pub(crate) threads: usize,
     /// CPUs to pin the load threads to, like 1 or 2-5; --measure uses the first
     #[arg(long, value_name = "CPUS")]
-    pub cpu: Option<String>,
+    pub(crate) cpu: Option<String>,
     /// Process id of the server, or of several, to report their CPU time and memory together
     #[arg(long, value_delimiter = ',', value_name = "PID[,PID...]")]
-    pub server_pid: Vec<u32>,
+    pub(crate) server_pid: Vec<u32>,
     /// Session timeout to ask for [default: 30s]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
-    pub session_timeout: Option<Duration>,
+    pub(crate) session_timeout: Option<Duration>,
     /// Run this measurement instead of a workload
     #[arg(long, value_enum, value_name = "WHAT")]
-    pub measure: Option<Measure>,
+    pub(crate) measure: Option<Measure>,
     /// Number of znodes to create for --measure load-znodes, or of watches to set for --measure watches
     #[arg(long, default_value_t = 1_000_000, value_name = "N")]
-    pub count: u64,
+    pub(crate) count: u64,
     /// Number of rounds of a comparison, or of --measure watchers; --sweep has 3 for each step unless this is given
     #[arg(long, default_value_t = 21, default_value_if("sweep", "true", SWEEP_ROUNDS), value_name = "N")]
-    pub rounds: usize,
+    pub(crate) rounds: usize,
     /// CPU of the built-in server, for `--measure generator`
     #[arg(long, default_value_t = 0, value_name = "CPU")]
-    pub mirror_cpu: usize,
+    pub(crate) mirror_cpu: usize,
     /// Parent znode for the run [default: a new /bench-* znode]
     #[arg(long, value_name = "PATH")]
-    pub root: Option<String>,
+    pub(crate) root: Option<String>,
     /// Keep the znodes after the run
     #[arg(long)]
-    pub keep: bool,
+    pub(crate) keep: bool,
     #[command(flatten)]
-    pub output: Output,
+    pub(crate) output: Output,
     #[command(flatten)]
-    pub stores: Stores,
+    pub(crate) stores: Stores,
     #[command(flatten, next_help_heading = "Keys and requests")]
-    pub requests: RequestArgs,
+    pub(crate) requests: RequestArgs,
     #[command(flatten, next_help_heading = "Applications")]
-    pub application: ApplicationArgs,
+    pub(crate) application: ApplicationArgs,
     #[command(flatten, next_help_heading = "Comparisons and sweeps")]
-    pub compare: CompareArgs,
+    pub(crate) compare: CompareArgs,
     #[command(flatten)]
-    pub login_args: LoginArgs,
+    pub(crate) login_args: LoginArgs,
 }
 
 /// The command line, with the login and the mix that it names.
@@ -240,7 +240,7 @@ impl std::ops::Deref for Run {
 }
 
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct RequestArgs {
+pub(crate) struct RequestArgs {
     /// Choose keys as YCSB does: zipfian with the constant 0.99, scrambled [default: all equally often]
     #[arg(long)]
     pub zipfian: bool,
@@ -261,7 +261,7 @@ pub struct RequestArgs {
 
 /// Operations that Apache ZooKeeper does not have. The writes change nothing, but each is a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum Extension {
+pub(crate) enum Extension {
     /// ClickHouse Keeper's list of the persistent children
     FilteredList,
     /// Like filtered-list, with stats and data
@@ -283,14 +283,14 @@ pub enum Extension {
 }
 
 impl Extension {
-    pub fn is_list(self) -> bool {
+    pub(crate) fn is_list(self) -> bool {
         use Extension::*;
         matches!(self, FilteredList | ListWithData | ListRecursive | ChildrenPage)
     }
 }
 
 impl RequestArgs {
-    pub fn check(&self, args: &BenchCommand) -> Result<(), String> {
+    pub(crate) fn check(&self, args: &BenchCommand) -> Result<(), String> {
         let has_targets = !args.is_mix() && matches!(args.measure, None | Some(Measure::Generator));
         if !has_targets && (self.zipfian || self.prepared || self.keys_per_multi.is_some()) {
             return Err("--zipfian, --keys-per-multi and --prepared need a workload that uses --keys".into());
@@ -305,7 +305,7 @@ impl RequestArgs {
 }
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Output {
+pub(crate) struct Output {
     /// Print the result as one JSON object
     #[arg(long)]
     pub json: bool,
@@ -329,49 +329,49 @@ impl BenchCommand {
         roots
     }
 
-    pub fn cpus(&self) -> Result<Vec<usize>, String> {
+    pub(crate) fn cpus(&self) -> Result<Vec<usize>, String> {
         self.cpu.as_deref().map_or(Ok(Vec::new()), system::parse_cpu_list)
     }
 
-    pub fn server(&self) -> &str {
+    pub(crate) fn server(&self) -> &str {
         self.server.as_deref().unwrap_or("127.0.0.1:2181")
     }
 
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.connections.unwrap_or(128)
     }
 
-    pub fn outstanding(&self) -> usize {
+    pub(crate) fn outstanding(&self) -> usize {
         self.outstanding.unwrap_or(1)
     }
 
-    pub fn duration(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         self.duration.unwrap_or(Duration::from_secs(10))
     }
 
-    pub fn warmup(&self) -> Duration {
+    pub(crate) fn warmup(&self) -> Duration {
         self.warmup.unwrap_or(Duration::from_secs(2))
     }
 
-    pub fn session_timeout_ms(&self) -> u32 {
+    pub(crate) fn session_timeout_ms(&self) -> u32 {
         let timeout = self.session_timeout.unwrap_or(Duration::from_secs(30));
         timeout.as_millis().clamp(1, i32::MAX as u128) as u32
     }
 
     /// The weighted mix of requests from `--keeper-bench` or a `clickhouse-*` workload. `None` for other workloads.
-    pub fn read_mix(&self) -> Result<Option<Spec>, String> {
+    pub(crate) fn read_mix(&self) -> Result<Option<Spec>, String> {
         let Some(file) = &self.keeper_bench else { return Ok(clickhouse::spec(self.workload)) };
         let name = file.display();
         let text = saved::text(&std::fs::read(file).map_err(|e| format!("cannot read {name}: {e}"))?);
         keeper_bench::parse(&text).map(Some).map_err(|e| format!("{name}: {e}"))
     }
 
-    pub fn is_mix(&self) -> bool {
+    pub(crate) fn is_mix(&self) -> bool {
         self.keeper_bench.is_some() || clickhouse::spec(self.workload).is_some()
     }
 
     /// Applies a mix's defaults to the options that the command line has not set.
-    pub fn accept(&mut self, terms: &RunDefaults) {
+    pub(crate) fn accept(&mut self, terms: &RunDefaults) {
         self.server = self.server.take().or_else(|| terms.servers.clone());
         self.connections = self.connections.or(terms.connections);
         self.outstanding = self.outstanding.or(terms.outstanding);
@@ -384,28 +384,28 @@ impl BenchCommand {
     }
 
     /// The name of the workload, for the report.
-    pub fn workload_name(&self) -> String {
+    pub(crate) fn workload_name(&self) -> String {
         match (&self.keeper_bench, clap::ValueEnum::to_possible_value(&self.workload)) {
             (Some(file), _) => file.display().to_string(),
             (None, name) => name.map(|name| name.get_name().to_string()).unwrap_or_default(),
         }
     }
 
-    pub fn progress(&self, text: &str) {
+    pub(crate) fn progress(&self, text: &str) {
         if !self.output.quiet {
             errln!("bench: {text}");
         }
     }
 
     /// The znode below which the benchmark works.
-    pub fn root(&self) -> String {
+    pub(crate) fn root(&self) -> String {
         self.root.clone().unwrap_or_else(|| {
             let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
             format!("/bench-{:x}-{:x}", std::process::id(), since.as_millis())
         })
     }
 
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         let range = |name: &str, value: usize, low: usize, high: usize| {
             if (low..=high).contains(&value) {
                 Ok(())

@@ -40,7 +40,7 @@ pub(crate) fn resolve(args: &Run) -> Result<Vec<Endpoint>, String> {
 
 /// Why a session was not opened.
 #[derive(Debug)]
-pub struct OpenError {
+pub(crate) struct OpenError {
     pub why: String,
     /// Whether the server seems to have reached its connection limit.
     pub is_at_limit: bool,

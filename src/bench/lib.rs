@@ -34,7 +34,7 @@
 //! | period | the measured time, which follows the warm-up |
 //! | side | the servers of `--server`, or those of `--against` |
 //! | stock | the znodes that a connection creates during a run of a mix, and that its later requests read or delete |
-//! | target | a numbered znode that is created before a run, and that requests choose. The command line calls it a key |
+//! | target | a numbered znode, created before a run, that requests choose. The command line calls it a key |
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 

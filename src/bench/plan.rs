@@ -1,8 +1,8 @@
 //! Produces the request bytes of a workload. Target 42 has the path `ROOT/k0000042`.
 //!
 //! Most workloads use templates, which are encoded in advance. Sending a request copies the template and fills in the
-//! xid and the target. The name of a new znode is filled in as sixteen hexadecimal digits. The requests of a weighted mix
-//! differ in length, so `mix` encodes each when it is sent.
+//! xid and the target. The name of a new znode is filled in as sixteen hexadecimal digits. The requests of a weighted
+//! mix differ in length, so `mix` encodes each when it is sent.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -35,7 +35,8 @@ impl RequestInfo {
     pub(crate) const WRITE: RequestInfo = RequestInfo { kind: Kind::Write, multi: false };
 }
 
-/// One encoded frame that serves for all targets. With millions of targets, a frame per target would cause cache misses.
+/// One encoded frame that serves for all targets. With millions of targets, a frame per target would cause cache
+/// misses.
 #[derive(Default)]
 struct Template {
     bytes: Vec<u8>,

@@ -7,24 +7,24 @@
 pub mod op {
     pub const CREATE: i32 = 1;
     pub const DELETE: i32 = 2;
-    pub const EXISTS: i32 = 3;
+    pub(crate) const EXISTS: i32 = 3;
     pub const GET_DATA: i32 = 4;
     pub const SET_DATA: i32 = 5;
-    pub const GET_CHILDREN: i32 = 8;
-    pub const PING: i32 = 11;
-    pub const GET_CHILDREN2: i32 = 12;
-    pub const CHECK: i32 = 13;
+    pub(crate) const GET_CHILDREN: i32 = 8;
+    pub(crate) const PING: i32 = 11;
+    pub(crate) const GET_CHILDREN2: i32 = 12;
+    pub(crate) const CHECK: i32 = 13;
     pub const MULTI: i32 = 14;
-    pub const MULTI_READ: i32 = 22;
-    pub const CLOSE_SESSION: i32 = -11;
+    pub(crate) const MULTI_READ: i32 = 22;
+    pub(crate) const CLOSE_SESSION: i32 = -11;
 }
 
 /// The xid of a watch event (ZK: ClientCnxn.NOTIFICATION_XID).
-pub const XID_EVENT: i32 = -1;
+pub(crate) const XID_EVENT: i32 = -1;
 /// The xid of a ping and of its answer (ZK: ClientCnxn.PING_XID).
-pub const XID_PING: i32 = -2;
+pub(crate) const XID_PING: i32 = -2;
 /// `NodeDataChanged` in a watch event (ZK: Watcher.Event.EventType).
-pub const EVENT_DATA_CHANGED: i32 = 3;
+pub(crate) const EVENT_DATA_CHANGED: i32 = 3;
 
 /// Bytes of a reply header: xid, zxid, err.
 pub const HEADER_BYTES: usize = 16;
@@ -33,65 +33,65 @@ pub const XID_AT: usize = 4;
 /// The offset of the error code in a reply header.
 pub(crate) const REPLY_ERROR_AT: usize = 12;
 /// A frame longer than this is not a reply but a broken stream.
-pub const FRAME_BYTES_MAX: usize = 256 << 20;
+pub(crate) const FRAME_BYTES_MAX: usize = 256 << 20;
 
 /// Builds one frame at the end of a buffer and fills in its length when it is finished.
-pub struct FrameWriter<'a> {
+pub(crate) struct FrameWriter<'a> {
     out: &'a mut Vec<u8>,
     start: usize,
 }
 
 impl<'a> FrameWriter<'a> {
     /// Starts an empty frame, with a placeholder for its length.
-    pub fn bare(out: &'a mut Vec<u8>) -> Self {
+    pub(crate) fn bare(out: &'a mut Vec<u8>) -> Self {
         let start = out.len();
         out.extend_from_slice(&[0; 4]);
         FrameWriter { out, start }
     }
 
     /// Starts a request frame with its header (xid, type).
-    pub fn request(out: &'a mut Vec<u8>, xid: i32, op: i32) -> Self {
+    pub(crate) fn request(out: &'a mut Vec<u8>, xid: i32, op: i32) -> Self {
         FrameWriter::bare(out).int(xid).int(op)
     }
 
-    pub fn int(self, value: i32) -> Self {
+    pub(crate) fn int(self, value: i32) -> Self {
         self.out.extend_from_slice(&value.to_be_bytes());
         self
     }
 
-    pub fn long(self, value: i64) -> Self {
+    pub(crate) fn long(self, value: i64) -> Self {
         self.out.extend_from_slice(&value.to_be_bytes());
         self
     }
 
-    pub fn flag(self, value: bool) -> Self {
+    pub(crate) fn flag(self, value: bool) -> Self {
         self.out.push(value.into());
         self
     }
 
     /// A jute buffer or string: length, bytes.
-    pub fn buffer(mut self, value: &[u8]) -> Self {
+    pub(crate) fn buffer(mut self, value: &[u8]) -> Self {
         self = self.int(i32::try_from(value.len()).expect("values are far below 2 GiB"));
         self.out.extend_from_slice(value);
         self
     }
 
     /// The ACL list `world:anyone` with all permissions.
-    pub fn open_acl(self) -> Self {
+    pub(crate) fn open_acl(self) -> Self {
         self.int(1).int(0x1f).buffer(b"world").buffer(b"anyone")
     }
 
     /// Appends one operation of a multi: its header (ZK: MultiHeader), then its request record.
-    pub fn part(self, ask: &Ask<'_>) -> Self {
+    pub(crate) fn part(self, ask: &Ask<'_>) -> Self {
         ask.write(self.int(ask.op()).flag(false).int(-1))
     }
 
     /// The header behind the last operation of a multi.
-    pub fn end_of_parts(self) -> Self {
+    pub(crate) fn end_of_parts(self) -> Self {
         self.int(-1).flag(true).int(-1)
     }
 
-    pub fn finish(self) {
+    pub(crate) fn finish(self) {
         let length = i32::try_from(self.out.len() - self.start - 4).expect("frames are far below 2 GiB");
         self.out[self.start..self.start + 4].copy_from_slice(&length.to_be_bytes());
     }
@@ -104,7 +104,7 @@ pub fn connect_request(out: &mut Vec<u8>, timeout_ms: i32) {
 }
 
 /// An operation on a znode, alone or as a part of a multi.
-pub enum Ask<'a> {
+pub(crate) enum Ask<'a> {
     Create {
         path: &'a [u8],
         data: &'a [u8],
@@ -128,7 +128,7 @@ pub enum Ask<'a> {
 }
 
 impl Ask<'_> {
-    pub fn op(&self) -> i32 {
+    pub(crate) fn op(&self) -> i32 {
         match self {
             Ask::Create { .. } => op::CREATE,
             Ask::Delete { .. } => op::DELETE,
@@ -149,7 +149,7 @@ impl Ask<'_> {
     }
 
     /// The operation as a request of its own.
-    pub fn request(&self, out: &mut Vec<u8>, xid: i32) {
+    pub(crate) fn request(&self, out: &mut Vec<u8>, xid: i32) {
         self.write(FrameWriter::request(out, xid, self.op())).finish();
     }
 }
@@ -158,7 +158,7 @@ pub fn create(out: &mut Vec<u8>, xid: i32, path: &str, data: &[u8]) {
     Ask::Create { path: path.as_bytes(), data }.request(out, xid);
 }
 
-pub fn delete(out: &mut Vec<u8>, xid: i32, path: &str) {
+pub(crate) fn delete(out: &mut Vec<u8>, xid: i32, path: &str) {
     Ask::Delete { path: path.as_bytes() }.request(out, xid);
 }
 
@@ -172,12 +172,12 @@ pub fn read(out: &mut Vec<u8>, xid: i32, op: i32, path: &str, watch: bool) {
 }
 
 /// A request that is only a header: ping, closeSession.
-pub fn header_only(out: &mut Vec<u8>, xid: i32, op: i32) {
+pub(crate) fn header_only(out: &mut Vec<u8>, xid: i32, op: i32) {
     FrameWriter::request(out, xid, op).finish();
 }
 
 /// One setData on `set`, guarded by a check of `check`, as one multi.
-pub fn multi(out: &mut Vec<u8>, xid: i32, check: &str, set: &str, data: &[u8]) {
+pub(crate) fn multi(out: &mut Vec<u8>, xid: i32, check: &str, set: &str, data: &[u8]) {
     FrameWriter::request(out, xid, op::MULTI)
         .part(&Ask::Check { path: check.as_bytes() })
         .part(&Ask::SetData { path: set.as_bytes(), data })
@@ -195,7 +195,7 @@ pub fn int_at(bytes: &[u8], at: usize) -> i32 {
 ///
 /// A failed multi has error 0 in its header, and an error result (type -1) for each operation (ZK: MultiResponse). The
 /// operations that did not cause the failure have 0 or `RuntimeInconsistency` (-2).
-pub fn multi_error(body: &[u8]) -> Option<i32> {
+pub(crate) fn multi_error(body: &[u8]) -> Option<i32> {
     let mut at = 0;
     // The fallback result, in case the multi has failed but no operation names the cause.
     let mut fallback_error = None;

@@ -1,5 +1,5 @@
-//! The TCP connection between the leader and a follower of three dummies. Messages are queued, so that several share one
-//! send and a stopped member blocks nobody.
+//! The TCP connection between the leader and a follower of three dummies. Messages are queued, so that several share
+//! one send and a stopped member blocks nobody.
 
 use std::io;
 use std::net::{TcpListener, TcpStream};

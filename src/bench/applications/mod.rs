@@ -20,7 +20,7 @@ use crate::session::Session;
 use crate::{BenchCommand, Run, measure, system};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Application {
+pub(crate) enum Application {
     /// ClickHouse's replicated tables: 200 parents (times --scale) with 1,000 children each. 226 clients keep 16
     /// requests each in flight: get 43 %, list 22 %, exists 1 %, multi of five changes 33 %. An operation is a request
     Tables,
@@ -41,7 +41,7 @@ pub enum Application {
 }
 
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct ApplicationArgs {
+pub(crate) struct ApplicationArgs {
     /// Imitate this application instead of running a --workload
     #[arg(long, value_enum, value_name = "NAME", conflicts_with_all = [
         "workload", "measure", "keeper_bench", "beside", "rate", "threads", "keys", "value_bytes", "children",
@@ -54,12 +54,12 @@ pub struct ApplicationArgs {
 }
 
 impl ApplicationArgs {
-    pub fn scale(&self) -> usize {
+    pub(crate) fn scale(&self) -> usize {
         self.scale.unwrap_or(1).into()
     }
 
     /// The number of requests that each client keeps in flight. `None` if the application's clients do not pipeline.
-    pub fn outstanding(&self, args: &BenchCommand) -> Option<usize> {
+    pub(crate) fn outstanding(&self, args: &BenchCommand) -> Option<usize> {
         let default = match self.application? {
             Application::Tables => 16,
             Application::Watches => 200,
@@ -71,7 +71,7 @@ impl ApplicationArgs {
     }
 
     /// The application's default number of connections.
-    pub fn connections(&self) -> Option<usize> {
+    pub(crate) fn connections(&self) -> Option<usize> {
         Some(match self.application? {
             Application::Tables => 226,
             Application::Discovery => 500,

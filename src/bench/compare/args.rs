@@ -17,7 +17,7 @@ const BASELINE_NOISE_PERCENT: f64 = 10.0;
     .multiple(true)
     .conflicts_with_all(["measure", "server_pid"]))]
 #[command(group = clap::ArgGroup::new("reference").args(["against", "baseline"]))]
-pub struct CompareArgs {
+pub(crate) struct CompareArgs {
     /// Run the load on these servers too, in alternating rounds, and say whether --server is better or worse
     #[arg(long, value_name = "HOST:PORT")]
     pub against: Option<String>,
@@ -48,7 +48,7 @@ fn parse_percent(text: &str) -> Result<f64, &'static str> {
 }
 
 impl CompareArgs {
-    pub fn uses_rounds(&self) -> bool {
+    pub(crate) fn uses_rounds(&self) -> bool {
         self.against.is_some() || self.save.is_some() || self.baseline.is_some() || self.sweep || self.plot.is_some()
     }
 

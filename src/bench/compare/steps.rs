@@ -38,7 +38,7 @@ fn two_digits(rate: f64) -> f64 {
 }
 
 /// Whether the servers kept up with `rate`. `None` if every round failed.
-pub fn is_held(reports: &Reports, rate: f64) -> Option<bool> {
+pub(crate) fn is_held(reports: &Reports, rate: f64) -> Option<bool> {
     let due = rate * reports.median("/seconds")?;
     let unsent_max = if reports.median("/all/p50_us")? <= MEDIAN_MAX_US { UNSENT_MAX * due } else { 0.0 };
     Some(reports.median("/unsent")? <= unsent_max)

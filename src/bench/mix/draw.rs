@@ -49,8 +49,8 @@ impl Mix {
     // Not inlined, so that `Plan::next` stays small for the template workloads.
     #[inline(never)]
     pub(crate) fn next(&self, rng: &mut SplitMix64, state: &mut ConnState, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
-        // A request is unavailable only while its stocks are empty. But every stock is filled by some create in the mix,
-        // and a create is always available. So `draw` always finds a request.
+        // A request is unavailable only while its stocks are empty. But every stock is filled by some create in the
+        // mix, and a create is always available. So `draw` always finds a request.
         let chosen = self.requests.draw(rng, state).expect("a request that can be asked");
         let multi = match chosen {
             Op::Multi { op, size, parts } => {

@@ -4,7 +4,7 @@ use ringkeeper_wire::base::SplitMix64;
 
 /// An inclusive range. Each use draws a new number from it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Size {
+pub(crate) struct Size {
     pub min: u64,
     pub max: u64,
 }
@@ -12,29 +12,29 @@ pub struct Size {
 impl Size {
     /// A number from `min` to `max`, both included.
     #[inline]
-    pub fn draw(self, rng: &mut SplitMix64) -> u64 {
+    pub(crate) fn draw(self, rng: &mut SplitMix64) -> u64 {
         self.min + rng.below(self.max - self.min + 1)
     }
 
-    pub const fn fixed(size: u64) -> Size {
+    pub(crate) const fn fixed(size: u64) -> Size {
         Size { min: size, max: size }
     }
 }
 
 /// A name or a value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Text {
+pub(crate) enum Text {
     Fixed(String),
     Random(Size),
 }
 
 impl Text {
-    pub const EMPTY: Text = Text::Fixed(String::new());
+    pub(crate) const EMPTY: Text = Text::Fixed(String::new());
 }
 
 /// Znodes of one kind, created before the benchmark run.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SetupNode {
+pub(crate) struct SetupNode {
     pub name: Text,
     pub data: Text,
     pub repeat: u64,
@@ -45,14 +45,14 @@ pub struct SetupNode {
 
 /// A set of znodes from which a request takes its path. With several sources, the request uses their union.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Source {
+pub(crate) enum Source {
     Path(String),
     ChildrenOf(String),
     Tagged(String),
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub enum Request {
+pub(crate) enum Request {
     /// Creates a new znode. With probability `remove_factor`, deletes a previously created znode instead.
     Create {
         under: Vec<Source>,
@@ -83,14 +83,14 @@ pub enum Request {
 
 /// A request with its weight, relative to the other requests in the same list.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Weighted {
+pub(crate) struct Weighted {
     pub weight: u64,
     pub request: Request,
 }
 
 /// A mix, and how it is meant to be run.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Spec {
+pub(crate) struct Spec {
     pub setup: Vec<SetupNode>,
     pub requests: Vec<Weighted>,
     pub seed: u64,
@@ -99,7 +99,7 @@ pub struct Spec {
 
 /// The mix's default options. The command line overrides them.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct RunDefaults {
+pub(crate) struct RunDefaults {
     pub servers: Option<String>,
     pub connections: Option<usize>,
     pub outstanding: Option<usize>,
