@@ -25,7 +25,7 @@ use serde::Deserialize;
 use super::query::QuerySlot;
 use super::user::{User, check_path};
 use super::{Console, bad_request};
-use ringkeeper_http::{CodedFailure, Failure};
+use ringkeeper_http::Failure;
 
 const DEFAULT_CHANGE_LIMIT: usize = 100;
 
@@ -89,7 +89,7 @@ fn moment(name: &str, text: &Option<String>) -> Result<Option<Moment>, Failure> 
     text.as_deref().map(parse).transpose()
 }
 
-async fn show_changes(user: User, Query(params): Query<HistoryParams>) -> Result<Response, CodedFailure> {
+async fn show_changes(user: User, Query(params): Query<HistoryParams>) -> Result<Response, Failure> {
     let session = parsed("session", &params.session, "an id like 0x1f", parse_hex)?.map(SessionId);
     let is_subtree = parsed("subtree", &params.subtree, "true or false", |text| text.parse().ok())?;
     let limit = |text: &str| text.parse().ok().filter(|limit| *limit > 0);
@@ -129,7 +129,7 @@ fn list(source: &Source<'_>, query: &history::Query, permissions: Option<&dyn As
     Ok(list)
 }
 
-async fn show_past(user: User, Query(params): Query<HistoryParams>) -> Result<Response, CodedFailure> {
+async fn show_past(user: User, Query(params): Query<HistoryParams>) -> Result<Response, Failure> {
     let at =
         moment("at", &params.at)?.ok_or_else(|| bad_request("give the time, with at=MILLISECONDS or at=0xZXID"))?;
     let depth = parsed("depth", &params.depth, "a number", |text| text.parse().ok())?;
@@ -190,7 +190,7 @@ async fn show_reversals(user: User, Query(params): Query<HistoryParams>) -> Resu
 }
 
 /// A subtree as it was, as far as the user may see it. `depth`: 0 is the znode alone, `None` all below it.
-pub(super) async fn read(slot: &QuerySlot, path: &str, at: Moment, depth: Option<u32>) -> Result<Past, CodedFailure> {
+pub(super) async fn read(slot: &QuerySlot, path: &str, at: Moment, depth: Option<u32>) -> Result<Past, Failure> {
     let path = path.to_owned();
     slot.ask(move |source, permissions| source.past(&path, at, depth, permissions)).await
 }

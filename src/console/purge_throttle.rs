@@ -11,7 +11,7 @@ use ringkeeper_history::answers::Known;
 use ringkeeper_history::caveats::Caveat;
 use tokio::runtime::Handle;
 
-use ringkeeper_http::{CodedFailure, Machines};
+use ringkeeper_http::{Failure, Machines};
 
 /// How often a running query asks the replica about a purge.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -93,7 +93,7 @@ impl PurgeThrottle {
     }
 
     /// Charges the query's last reads. If the query has seen a purge, mentions that in an error or incomplete answer.
-    pub(crate) fn finish<T: AsMut<Known>>(&self, mut found: Result<T, CodedFailure>) -> Result<T, CodedFailure> {
+    pub(crate) fn finish<T: AsMut<Known>>(&self, mut found: Result<T, Failure>) -> Result<T, Failure> {
         if self.has_seen_purge.get() {
             self.charge();
             match &mut found {
@@ -138,7 +138,7 @@ fn note_purge_in_answer(known: &mut Known) {
 
 /// Mentions the purge in a server error, such as a timeout or a missing file. The original text stays last, because it
 /// ends with the RK code.
-fn note_purge_in_failure(CodedFailure { failure, .. }: &mut CodedFailure) {
+fn note_purge_in_failure(failure: &mut Failure) {
     if failure.status.is_server_error() {
         failure.error = format!("{PURGE_REMARK}. The error was: {}", failure.error);
     }
@@ -148,7 +148,6 @@ fn note_purge_in_failure(CodedFailure { failure, .. }: &mut CodedFailure) {
 mod tests {
     use axum::http::StatusCode;
     use ringkeeper_history::answers::Stretch;
-    use ringkeeper_remote::codes::Code;
     use ringkeeper_wire::base::Zxid;
 
     use super::*;
@@ -201,10 +200,10 @@ mod tests {
     #[test]
     fn only_a_server_error_names_the_purge() {
         for (status, is_named) in [(503, true), (500, true), (403, false), (410, false)] {
-            let mut coded = Failure::new(StatusCode::from_u16(status).unwrap(), "why [RK2133]").with_code(Code::Other);
-            note_purge_in_failure(&mut coded);
-            assert_eq!(coded.failure.error.contains("nearly full disk"), is_named, "{status}");
-            assert!(coded.failure.error.ends_with("why [RK2133]"));
+            let mut failure = Failure::new(StatusCode::from_u16(status).unwrap(), "why [RK2133]");
+            note_purge_in_failure(&mut failure);
+            assert_eq!(failure.error.contains("nearly full disk"), is_named, "{status}");
+            assert!(failure.error.ends_with("why [RK2133]"));
         }
     }
 }

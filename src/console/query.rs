@@ -31,7 +31,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 use super::forbidden;
 use super::purge_throttle::{PurgeThrottle, Purpose};
 use super::user::User;
-use ringkeeper_http::{CodedFailure, Failure};
+use ringkeeper_http::Failure;
 
 /// Two queries may run at a time.
 static SLOTS: Semaphore = Semaphore::const_new(2);
@@ -111,7 +111,7 @@ impl QuerySlot {
     pub(crate) async fn ask<T: QueryResult>(
         &self,
         query: impl FnOnce(&Source<'_>, Option<&dyn Asker>) -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, CodedFailure> {
+    ) -> Result<T, Failure> {
         let ((answer, answered), deadline) = (oneshot::channel(), self.deadline);
         let throttle = PurgeThrottle::new(&self.user.console.control.machines, self.purpose);
         let work =
@@ -148,8 +148,8 @@ impl QuerySlot {
                 });
                 sender.put(&match throttle.finish(with_staleness(found, staleness)) {
                     Ok(rest) => Record::End(200, serde_json::to_string(&rest).expect("its keys are strings"), None),
-                    Err(CodedFailure { failure, code }) => {
-                        Record::End(failure.status.as_u16(), failure.error, Some(code.name().to_owned()))
+                    Err(failure) => {
+                        Record::End(failure.status.as_u16(), failure.error, Some(failure.code.name().to_owned()))
                     }
                 });
                 let _ = sender.flush();
@@ -250,7 +250,7 @@ fn unavailable(why: impl ToString) -> Failure {
     Failure::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string())
 }
 
-fn with_staleness<T: QueryResult>(found: Result<T, Error>, staleness: Option<Caveat>) -> Result<T, CodedFailure> {
+fn with_staleness<T: QueryResult>(found: Result<T, Error>, staleness: Option<Caveat>) -> Result<T, Failure> {
     let mut found = found.map_err(failure)?;
     found.as_mut().caveats.extend(staleness);
     Ok(found)
@@ -290,7 +290,7 @@ fn staleness(standing: Standing, through: Zxid) -> Option<Caveat> {
     Some(Caveat { code: CaveatCode::Stale, text: format!("{STALE}{why}: changes after zxid {through} are not known.") })
 }
 
-fn failure(error: Error) -> CodedFailure {
+fn failure(error: Error) -> Failure {
     let status = match error {
         Error::Off | Error::Hidden(_) => StatusCode::FORBIDDEN,
         Error::TooOld { .. } | Error::Forgotten(_) => StatusCode::GONE,

@@ -56,7 +56,7 @@ pub(super) fn read(path: &Path, rules: TreeRules, progress: &mut Progress) -> Re
 ///
 /// Also returns which ensemble the backup came from. If `rules` has a server's limits, reading fails as soon as the
 /// tree needs more memory than they allow.
-pub fn read_backup_within(
+pub fn read_backup(
     source: impl Read,
     rules: Rules,
     report_progress: &mut dyn FnMut(&str),

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use apache_log::each_apache_transaction;
-pub use apache_snapshot::{backup_bytes, read_backup_within, write_backup};
+pub use apache_snapshot::{backup_bytes, read_backup, write_backup};
 pub use compression::is_packed;
 pub use export::{ExportOptions, check_export, export, secret_in_force};
 pub use import::{

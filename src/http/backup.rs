@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 
 use super::pace::Pace;
 use super::rate_limit::{Permit, RateLimiter};
-use super::{Caller, CodedFailure, Control, Failure, Machines, aside};
+use super::{Caller, Control, Failure, Machines, aside};
 
 /// How long a purge may take to free disk space for a restore.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,7 +40,7 @@ impl Control {
         request: &Parts,
         limiter: &RateLimiter,
         refusals: Counter,
-    ) -> Result<Permit, CodedFailure> {
+    ) -> Result<Permit, Failure> {
         let is_super = self.identify(request).is_ok_and(|ids| ids.iter().any(|id| id.scheme == SUPER));
         let interval_ms = if is_super { 0 } else { self.config.http.rate_interval_ms };
         let permit = limiter.acquire(Duration::from_millis(interval_ms)).await;
@@ -51,12 +51,12 @@ impl Control {
     }
 }
 
-pub(crate) fn disabled_error(key: &str) -> CodedFailure {
+pub(crate) fn disabled_error(key: &str) -> Failure {
     Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is {SWITCHED_OFF} by {key}=false"))
         .with_code(Code::SwitchedOff)
 }
 
-fn not_restored(status: StatusCode, why: &str) -> CodedFailure {
+fn not_restored(status: StatusCode, why: &str) -> Failure {
     Failure::new(status, format!("{NOT_RESTORED}: {why}")).with_code(Code::NotRestored)
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn snapshot(
     request: &Parts,
     writes_to_disk: bool,
     control: &Control,
-) -> Result<SnapshotBody, CodedFailure> {
+) -> Result<SnapshotBody, Failure> {
     if !control.config.http.snapshot_enabled {
         return Err(disabled_error("admin.snapshot.enabled"));
     }
@@ -188,12 +188,7 @@ impl IntoResponse for SnapshotBody {
 }
 
 /// Returns the zxid of the new state, once it is on the disks of a quorum.
-pub(crate) async fn restore(
-    request: &Parts,
-    body: Body,
-    end_at: EndAt,
-    control: &Control,
-) -> Result<Zxid, CodedFailure> {
+pub(crate) async fn restore(request: &Parts, body: Body, end_at: EndAt, control: &Control) -> Result<Zxid, Failure> {
     if !control.config.http.restore_enabled {
         return Err(disabled_error("admin.restore.enabled"));
     }
@@ -216,7 +211,7 @@ pub(crate) async fn restore(
             let took_ms = started_at.elapsed().as_millis() as u64;
             control.machines.note(move |metrics| metrics.add(Basic::RestoreTime, took_ms)).await;
         }
-        Err(CodedFailure { failure, .. }) => {
+        Err(failure) => {
             tracing::warn!(code = "RK5003", %caller, why = failure.error, "the restore command failed");
             control.machines.count(Counter::RestoreErrorCount).await;
         }
@@ -235,15 +230,14 @@ async fn replace_all_data(
     end_at: EndAt,
     caller: &Caller,
     control: &Control,
-) -> Result<Zxid, CodedFailure> {
+) -> Result<Zxid, Failure> {
     let (rules, limits) =
         control.machines.replica(|replica, _, _| (replica.tree().rules(), replica.restore_limits())).await?;
     let upload = Upload { body, chunk: Bytes::new(), idle_timeout: control.idle_timeout(), runtime: Handle::current() };
     let (state, permit) = aside(move || {
-        let read =
-            ringkeeper_convert::read_backup_within(upload, (rules, RECORD_BYTES_MAX, Some(limits)), &mut |line| {
-                tracing::info!("restore: {line}")
-            });
+        let read = ringkeeper_convert::read_backup(upload, (rules, RECORD_BYTES_MAX, Some(limits)), &mut |line| {
+            tracing::info!("restore: {line}")
+        });
         (
             read.map_err(|why| why.to_string())
                 .and_then(|(tree, zxid, provenance)| Ok((State::of_backup(tree, zxid)?, provenance))),
@@ -284,7 +278,7 @@ async fn hand_to_replica(
     end_at: EndAt,
     caller: &Caller,
     control: Control,
-) -> Result<Zxid, CodedFailure> {
+) -> Result<Zxid, Failure> {
     // It is also dropped with this future, when the port evicts the connection.
     let connected = Arc::new(());
     let connection = Arc::downgrade(&connected);
@@ -320,7 +314,7 @@ async fn hand_to_replica(
 }
 
 /// Waits until the disk has space for a backup of this size, purging old files if necessary.
-pub(crate) async fn free_disk_space(control: &Control, bytes: u64) -> Result<(), CodedFailure> {
+pub(crate) async fn free_disk_space(control: &Control, bytes: u64) -> Result<(), Failure> {
     let started_at = Instant::now();
     let why = loop {
         match control.machines.replica(move |replica, now, _| replica.make_room_for_backup(bytes, now)).await? {

@@ -11,7 +11,7 @@ use ringkeeper_state::mail::SurveyKind;
 use serde_json::{Value, json};
 
 use super::access::{ALL_ACTIONS, Recording};
-use super::{CodedFailure, Control, Failure, backup, commands};
+use super::{Control, Failure, backup, commands};
 use crate::admin_ports;
 use crate::end_session::wait_as_json;
 
@@ -63,7 +63,7 @@ pub(crate) async fn free_disk_space(
     State(control): State<Control>,
     needed: Result<Query<Room>, QueryRejection>,
     request: Parts,
-) -> Result<Json<Value>, CodedFailure> {
+) -> Result<Json<Value>, Failure> {
     commands::reject_cross_site(&request)?;
     control.require_operator(&request, ALL_ACTIONS, Recording::On).await?;
     let Query(needed) = needed.map_err(|why| Failure::new(why.status(), why.body_text()))?;

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use super::access::{ALL_ACTIONS, Recording};
 use super::visibility::prefix;
-use super::{CodedFailure, Control, Failure, backup, jackson};
+use super::{Control, Failure, backup, jackson};
 
 type PathFilter<'a> = dyn Fn(&str) -> bool + 'a;
 
@@ -168,7 +168,7 @@ async fn authorize(command: &Command, request: &Parts, control: &Control) -> Res
     control.require_operator(request, actions_everywhere, Recording::On).await.map(drop)
 }
 
-async fn run(command: &Command, request: &Parts, body: Body, control: &Control) -> Result<Response, CodedFailure> {
+async fn run(command: &Command, request: &Parts, body: Body, control: &Control) -> Result<Response, Failure> {
     let name = command.names[0];
     let fields = match command.handler {
         Show(kind, fields) => fields(&*control.machines.survey(kind).await?),
@@ -231,9 +231,9 @@ fn answer(text: impl Into<Body>) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], text.into()).into_response()
 }
 
-fn failed(name: &str, failure: impl Into<CodedFailure>) -> Response {
-    let coded: CodedFailure = failure.into();
-    coded.respond_with(answer(jackson::pretty(&json!({ "command": name, "error": coded.failure.error }))))
+fn failed(name: &str, failure: impl Into<Failure>) -> Response {
+    let failure: Failure = failure.into();
+    failure.respond_with(answer(jackson::pretty(&json!({ "command": name, "error": failure.error }))))
 }
 
 /// A long response body. Its semaphore permit is released only when the body has been sent or dropped. This limits the

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::access::Recording;
-use super::{CodedFailure, Control, Failure};
+use super::{Control, Failure};
 
 /// How long to wait for the new leader. The members abandon a failed handover well before this.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,14 +28,14 @@ pub(crate) async fn run(
     State(control): State<Control>,
     Query(query): Query<HandoverQuery>,
     request: Parts,
-) -> Result<Json<Value>, CodedFailure> {
+) -> Result<Json<Value>, Failure> {
     control.require_operator(&request, &[], Recording::On).await?;
     let conflict = |why: String| Failure::new(StatusCode::CONFLICT, why);
     // The current leader, and whether that is this server.
     let leadership = || control.machines.replica(|replica, _, _| (replica.leader(), replica.leads()));
     let (wanted, started_at) = (query.to.map(ServerId), Instant::now());
     let Some(ensemble) = &control.config.ensemble else {
-        return Err(conflict("this server is standalone, so no other member can take over".to_owned()).into());
+        return Err(conflict("this server is standalone, so no other member can take over".to_owned()));
     };
     match leadership().await? {
         (None, _) => return Err(conflict(format!("this server {NO_LEADER}")).with_code(Code::NoLeader)),
@@ -56,5 +56,5 @@ pub(crate) async fn run(
             return Ok(Json(json!({ "leader": successor.0, "moved": true, "ms": started_at.elapsed().as_millis() })));
         }
     }
-    Err(conflict(format!("server {successor} has not taken over; its log says why")).into())
+    Err(conflict(format!("server {successor} has not taken over; its log says why")))
 }

@@ -61,7 +61,6 @@ pub use admin_ports::admin_ports;
 use axum::http::StatusCode;
 use axum::{Json, Router};
 pub use commands::{COMMANDS, Command};
-pub use failure::CodedFailure;
 pub use failure::Failure;
 pub use listener::{Caller, HttpListener, Keys, Purpose, connection_to_evict};
 pub use machines::{CallSender, MachineCall, Machines, Unanswered};

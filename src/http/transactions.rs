@@ -45,7 +45,7 @@ use tokio::time::timeout;
 
 use super::access::Recording;
 use super::commands::{LongAnswer, reject_cross_site};
-use super::{Caller, CodedFailure, Control, Failure, aside, backup, forgetting};
+use super::{Caller, Control, Failure, aside, backup, forgetting};
 use crate::locked;
 
 /// An answer ends with the record that makes it longer than this.
@@ -141,7 +141,7 @@ struct After {
     checksum: bool,
 }
 
-pub(crate) async fn list(State(control): State<Control>, request: Parts) -> Result<Response, CodedFailure> {
+pub(crate) async fn list(State(control): State<Control>, request: Parts) -> Result<Response, Failure> {
     let address = match admit(&request, &control).await {
         Ok(address) => address,
         Err(failure) => {
@@ -199,7 +199,7 @@ pub(crate) async fn list(State(control): State<Control>, request: Parts) -> Resu
     Ok((AppendHeaders(headers.chain(omitted_checksum)), body).into_response())
 }
 
-async fn admit(request: &Parts, control: &Control) -> Result<IpAddr, CodedFailure> {
+async fn admit(request: &Parts, control: &Control) -> Result<IpAddr, Failure> {
     reject_cross_site(request)?;
     control.require_operator(request, &[Action::Read], Recording::On).await?;
     if !control.config.http.snapshot_enabled {
