@@ -46,8 +46,8 @@ struct Load {
     ephemerals: u64,
     /// Requests a second, pings included. `None` until the client was seen twice.
     rate: Option<f64>,
-    /// Bytes of requests and replies. `None` from a member of an older release.
-    bytes: Option<u64>,
+    /// Bytes of requests and replies.
+    bytes: u64,
     byte_rate: Option<f64>,
 }
 
@@ -62,14 +62,14 @@ impl RequestCounts {
     /// Sets each client's rates from the oldest usable checkpoint, and adds a checkpoint if one is due.
     fn rate(&mut self, clients: &mut [Client], now: Instant) {
         for client in &mut *clients {
-            let rate = |counter: fn(&Load) -> Option<u64>| {
+            let rate = |counter: fn(&Load) -> u64| {
                 self.0.iter().find_map(|(then, loads)| {
                     // A checkpoint is unusable if it lacks the session, or if the counter has been reset since.
-                    let rise = counter(&client.load)?.checked_sub(counter(loads.get(&client.session)?)?)?;
+                    let rise = counter(&client.load).checked_sub(counter(loads.get(&client.session)?))?;
                     Some(rise as f64 / (now - *then).as_secs_f64().max(0.001))
                 })
             };
-            (client.load.rate, client.load.byte_rate) = (rate(|it| Some(it.received)), rate(|it| it.bytes));
+            (client.load.rate, client.load.byte_rate) = (rate(|it| it.received), rate(|it| it.bytes));
         }
         if self.0.last().is_none_or(|(then, _)| now - *then >= Self::CHECKPOINT_INTERVAL) {
             self.0.drain(..self.0.len().saturating_sub(1));
@@ -102,7 +102,7 @@ impl Load {
         self.watches = self.watches.saturating_add(other.watches);
         self.ephemerals = self.ephemerals.saturating_add(other.ephemerals);
         self.rate = self.rate.into_iter().chain(other.rate).reduce(|one, other| one + other);
-        self.bytes = self.bytes.into_iter().chain(other.bytes).reduce(u64::saturating_add);
+        self.bytes = self.bytes.saturating_add(other.bytes);
         self.byte_rate = self.byte_rate.into_iter().chain(other.byte_rate).reduce(|one, other| one + other);
     }
 
@@ -148,7 +148,7 @@ pub(super) async fn local_clients(user: &User) -> Result<Arc<Vec<Client>>, Failu
             queued: conn.queued_count,
             watches: watched_paths as u64,
             ephemerals: ephemerals as u64,
-            bytes: Some(bytes),
+            bytes,
             ..Load::default()
         },
     };

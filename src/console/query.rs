@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use ringkeeper_config::ConsoleMode;
 use ringkeeper_history::answers::Known;
-use ringkeeper_history::caveats::{Caveat, CaveatCode, STALE};
+use ringkeeper_history::caveats::{Caveat, CaveatCode};
 use ringkeeper_history::records::{self, Record};
 use ringkeeper_history::{Asker, Error, Present, Source, committed};
 use ringkeeper_remote::codes::Code;
@@ -287,7 +287,10 @@ fn staleness(standing: Standing, through: Zxid) -> Option<Caveat> {
         Some(committed) if is_behind(through, committed) => "'s disk is behind",
         Some(_) => return None,
     };
-    Some(Caveat { code: CaveatCode::Stale, text: format!("{STALE}{why}: changes after zxid {through} are not known.") })
+    Some(Caveat {
+        code: CaveatCode::Stale,
+        text: format!("This member{why}: changes after zxid {through} are not known."),
+    })
 }
 
 fn failure(error: Error) -> Failure {

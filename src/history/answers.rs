@@ -147,6 +147,7 @@ pub struct Accident {
     pub top: String,
     pub changes: usize,
     /// Always 0. The commands of release 0.7.0 reject an answer without this field.
+    /// It goes with the first release that cannot upgrade from 0.7.0.
     pub(crate) deleted_before: usize,
     /// The history is missing just before the first change, so the accident may have begun earlier.
     #[serde(rename = "is_cut")]
@@ -183,7 +184,6 @@ pub struct Reversals {
     /// The roots of the subtrees that are hidden by ACLs or by `ringkeeper.historyForget`.
     pub hidden: Vec<String>,
     /// Deleted znodes that were recreated with another type, such as container. No client can see or change a type.
-    #[serde(default)]
     pub retyped: Vec<String>,
     pub known: Known,
 }
@@ -208,6 +208,7 @@ pub struct LastAccident {
     /// In place of an accident: the candidates, the newest first.
     pub choices: Vec<Accident>,
     /// The runs of creations that are older than all candidates, the newest first.
+    /// The default is for members of 0.7.0, and goes with the first release that cannot upgrade from 0.7.0.
     #[serde(default)]
     pub creations: Vec<Accident>,
     /// There may be further candidates, because the list is full or ACLs hide them. `None` if the member runs release

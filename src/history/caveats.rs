@@ -35,37 +35,20 @@ impl Caveat {
     }
 }
 
-// Servers before 0.6.0 send no codes, and the commands of those releases look for these words. Do not reword them.
-pub const STALE: &str = "This member";
-pub(crate) const BEGINNING: &str = "Nothing is known before";
-pub(crate) const AGE_LIMIT: &str = "historyHours";
-
 impl Stretch {
-    /// Describes a range of missing transactions. Like [`STALE`], this text must not be reworded.
+    /// Describes a range of missing transactions.
     pub fn unknown_changes(&self) -> String {
         format!("changes after zxid {} up to {} are not known", self.after, self.through)
     }
 }
 
-fn code_from_older_server(text: &str, gaps: &[Stretch]) -> CaveatCode {
-    match gaps.iter().find(|gap| text.starts_with(&format!("The {}", gap.unknown_changes()))) {
-        Some(gap) => CaveatCode::Gap(*gap),
-        None if text.starts_with(STALE) => CaveatCode::Stale,
-        None if text.starts_with(BEGINNING) && text.contains(AGE_LIMIT) => CaveatCode::AgeLimit,
-        None if text.starts_with(BEGINNING) => CaveatCode::Beginning,
-        None => CaveatCode::Other,
-    }
-}
-
-/// The JSON of [`Known`]. The released `caveats` is a list of strings, so the codes are a second list in the same order.
+/// The JSON of [`Known`]. The manual shows `caveats` as a list of strings, so the codes are a second list in the same order.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct KnownJson {
     #[serde(with = "json::point")]
     from: Option<(Zxid, WallMs)>,
     caveats: Vec<String>,
-    #[serde(default)]
     caveat_codes: Vec<CaveatCode>,
-    #[serde(default)]
     gaps: Vec<Stretch>,
 }
 
@@ -78,9 +61,7 @@ impl From<Known> for KnownJson {
 
 impl From<KnownJson> for Known {
     fn from(KnownJson { from, caveats, caveat_codes, gaps }: KnownJson) -> Known {
-        let mut codes = caveat_codes.into_iter();
-        let with_code =
-            |text: String| Caveat { code: codes.next().unwrap_or_else(|| code_from_older_server(&text, &gaps)), text };
-        Known { from, caveats: caveats.into_iter().map(with_code).collect(), gaps }
+        let caveats = std::iter::zip(caveat_codes, caveats).map(|(code, text)| Caveat { code, text }).collect();
+        Known { from, caveats, gaps }
     }
 }

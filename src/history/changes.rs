@@ -11,7 +11,7 @@ use crate::Source;
 use crate::access::{AccessFilter, Asker};
 use crate::answers::{Change, Changes, Known, User, Writer};
 use crate::bounds::is_within;
-use crate::caveats::{BEGINNING, Caveat, CaveatCode};
+use crate::caveats::{Caveat, CaveatCode};
 use crate::error::{Error, Gap, Start};
 use crate::files::Folder;
 use crate::index::{Block, Key};
@@ -246,7 +246,11 @@ impl Source<'_> {
             let code = if start_reason == Start::Age { CaveatCode::AgeLimit } else { CaveatCode::Beginning };
             caveats.push(Caveat {
                 code,
-                text: format!("{BEGINNING} {} (zxid {}): {start_reason}.", utc(oldest_state.1), oldest_state.0),
+                text: format!(
+                    "Nothing is known before {} (zxid {}): {start_reason}.",
+                    utc(oldest_state.1),
+                    oldest_state.0
+                ),
             });
         }
         if let Some(pair) =

@@ -5,11 +5,7 @@ use std::{fmt, io};
 use ringkeeper_wire::base::{WallMs, Zxid};
 
 use crate::answers::Stretch;
-use crate::caveats::AGE_LIMIT;
 use crate::moment::{Moment, as_read, utc};
-
-/// The commands of releases before 0.6.0 look for these words. Do not reword them.
-const HIDDEN_BY_ACL: &str = "an ACL of then";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Error {
@@ -89,7 +85,7 @@ impl fmt::Display for Start {
                  recover`, and otherwise under replaced.*"
             }
             Start::Purged => "older files were purged. Another member may have older history",
-            Start::Age => return write!(f, "ringkeeper.{AGE_LIMIT} limits the history"),
+            Start::Age => "ringkeeper.historyHours limits the history",
             Start::Bytes => "ringkeeper.historyMb limits the history",
         })
     }
@@ -131,7 +127,7 @@ impl fmt::Display for Error {
             Error::Hidden(path) => {
                 write!(
                     f,
-                    "you may not read the history of {path}: {HIDDEN_BY_ACL} or of now denies it. Log in as a user \
+                    "you may not read the history of {path}: an ACL of then or of now denies it. Log in as a user \
                      who could read the znode at that time, and still can"
                 )
             }

@@ -25,7 +25,7 @@ pub enum Record {
     /// The root of a subtree that the client may not see.
     Hidden(String),
     /// An HTTP status. With 200 the text is the rest of the answer as JSON, and otherwise the error.
-    /// The error's code comes last. Releases before 0.6.0 neither send nor read it.
+    /// An error's code comes last.
     End(u16, String, Option<String>),
 }
 

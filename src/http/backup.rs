@@ -20,7 +20,7 @@ use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
-use ringkeeper_wire::phrases::{NOT_RESTORED, SWITCHED_OFF};
+use ringkeeper_wire::phrases::NOT_RESTORED;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -52,7 +52,7 @@ impl Control {
 }
 
 pub(crate) fn disabled_error(key: &str) -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is {SWITCHED_OFF} by {key}=false"))
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is switched off by {key}=false"))
         .with_code(Code::SwitchedOff)
 }
 

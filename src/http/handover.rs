@@ -8,7 +8,6 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use ringkeeper_remote::codes::Code;
 use ringkeeper_wire::base::ServerId;
-use ringkeeper_wire::phrases::{ASK_THE_LEADER, NO_LEADER};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -38,13 +37,13 @@ pub(crate) async fn run(
         return Err(conflict("this server is standalone, so no other member can take over".to_owned()));
     };
     match leadership().await? {
-        (None, _) => return Err(conflict(format!("this server {NO_LEADER}")).with_code(Code::NoLeader)),
+        (None, _) => return Err(conflict("this server has no leader".to_owned()).with_code(Code::NoLeader)),
         // Nothing to do: the wanted member already leads, or none was named and this server does not lead.
         (Some(leader), leads) if wanted.map_or(!leads, |wanted| wanted == leader) => {
             return Ok(Json(json!({ "leader": leader.0, "moved": false, "server": ensemble.my_id })));
         }
         (Some(leader), false) => {
-            return Err(conflict(format!("server {leader} {ASK_THE_LEADER}")).with_code(Code::NotLeader));
+            return Err(conflict(format!("server {leader} leads: ask that one")).with_code(Code::NotLeader));
         }
         (Some(_), true) => {}
     }

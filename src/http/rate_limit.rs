@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringkeeper_wire::phrases::RATE_LIMITED;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
@@ -73,8 +72,8 @@ impl RateLimiter {
             return Ok(Permit { attempts, started_at, interval, has_succeeded: false });
         };
         Err(match attempts.failures {
-            0 => format!("{RATE_LIMITED} {seconds} s (admin.rateLimiterIntervalInMS)"),
-            failures => format!("{RATE_LIMITED} {seconds} s: {failures} attempts in a row have failed"),
+            0 => format!("Try again in {seconds} s (admin.rateLimiterIntervalInMS)"),
+            failures => format!("Try again in {seconds} s: {failures} attempts in a row have failed"),
         })
     }
 }

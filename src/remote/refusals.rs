@@ -13,8 +13,7 @@ use crate::http::lacks_route;
 
 const SIBLINGS_SHOWN_MAX: usize = 8;
 
-const NO_ROUTE: &str =
-    "serves no table of refusals. If it runs Apache ZooKeeper or a release before 0.6.0, it enforces nothing";
+const NO_ROUTE: &str = "serves no table of refusals. If it runs Apache ZooKeeper, it enforces nothing";
 
 /// The answer of `GET /access/refusals`.
 #[derive(Default, Serialize, Deserialize)]
@@ -31,15 +30,12 @@ pub struct MemberTable {
     pub transient_parents: Vec<String>,
     /// The fingerprint of the candidate rules, if there are any.
     pub candidate: Option<String>,
-    #[serde(default)]
     pub candidate_refusals: Vec<Row>,
-    #[serde(default)]
     pub candidate_unlisted: u64,
     /// When the member got its present rules, in milliseconds since 1970.
     pub since: Option<i64>,
 }
 
-/// A member of release 0.6.0 sends no paths and no times.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Row {
     pub identity: String,
@@ -48,7 +44,6 @@ pub struct Row {
     pub subtree: Option<String>,
     pub permission: String,
     pub count: u64,
-    #[serde(default)]
     pub paths: Vec<PathRow>,
     /// The times of the first and the last refusal, in milliseconds since 1970.
     pub first: Option<i64>,

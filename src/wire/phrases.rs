@@ -1,12 +1,7 @@
 //! Message fragments that ringkeeper's commands match as text. The code that writes a message and the code that matches
 //! it use the same constant.
 
-// Parts of HTTP error responses. Do not change them. In release 0.3.0, different failures share one HTTP status, so
-// that release's commands tell them apart by these texts.
-pub const NO_LEADER: &str = "has no leader";
-pub const ASK_THE_LEADER: &str = "leads: ask that one";
-pub const RATE_LIMITED: &str = "Try again in";
-pub const SWITCHED_OFF: &str = "switched off";
+/// Begins the message of a failed restore that has left the data as it was.
 pub const NOT_RESTORED: &str = "Nothing was changed";
 /// Begins with [`NOT_RESTORED`].
 pub const NOT_RESTORED_WITHOUT_LEADER: &str = "Nothing was changed: this server has stopped leading";

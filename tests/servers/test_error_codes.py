@@ -1,4 +1,4 @@
-"""Commands decide by a server's codes. A proxy rewords the texts as a later release may, or strips the codes as an older one would."""
+"""Commands decide by a server's codes. A proxy rewords the texts as a later release may."""
 
 import contextlib
 import json
@@ -13,33 +13,30 @@ from fixture import Ensemble, wait_for
 
 from client import wire
 
-HEADER = "ringkeeper-code"
 REWORDED = "Other words."
 
 
-def change_json(body, rewords):
+def change_json(body):
     answer = json.loads(body)
     known = answer.get("known", {})
-    if not rewords:
-        known.pop("caveat_codes", None)
-    elif answer.get("error"):
+    if answer.get("error"):
         answer["error"] = REWORDED
     elif known:
         known["caveats"] = [REWORDED] * len(known["caveats"])
     return json.dumps(answer).encode()
 
 
-def change_last_record(body, rewords):
+def change_last_record(body):
     """src/history/records.rs describes the format."""
     start = 0
     while (end := start + 4 + struct.unpack_from(">i", body, start)[0]) < len(body):
         start = end
     _, kind, status, length = struct.unpack_from(">ibii", body, start)
     rest = body[start + struct.calcsize(">ibii"):]
-    text, code = rest[:length], rest[length:] if rewords else b""
+    text, code = rest[:length], rest[length:]
     if status == 200:
-        text = change_json(text, rewords)
-    elif rewords:
+        text = change_json(text)
+    else:
         text = REWORDED.encode()
     record = struct.pack(">bii", kind, status, len(text)) + text + code
     return body[:start] + struct.pack(">i", len(record)) + record
@@ -60,11 +57,11 @@ class Relay(BaseHTTPRequestHandler):
             body = (answer := link.getresponse()).read()
         changes = {"application/json": change_json, "application/vnd.ringkeeper.records": change_last_record}
         if change := changes.get(answer.headers["Content-Type"]):
-            body = change(body, proxy.rewords)
+            body = change(body)
         # A leader that steps down before a restore answers 500. Only the code then shows that the data is unchanged.
         self.send_response_only(500 if route == "/commands/restore" else answer.status)
         for name, value in answer.getheaders():
-            if name not in ("content-length", "transfer-encoding") and (name != HEADER or proxy.rewords):
+            if name not in ("content-length", "transfer-encoding"):
                 self.send_header(name, value)
         self.send_header("Content-Length", len(body))
         self.end_headers()
@@ -88,15 +85,15 @@ def three():
         yield desk
 
 
-@pytest.fixture(params=["reworded", "stripped"])
-def desk(three, request):
+@pytest.fixture
+def desk(three):
     """Its commands reach the admin ports through proxies, the leader's last. `routes` lists their requests."""
     leader, three.routes, addresses = three.ensemble.leader(), [], []
     three.order = sorted(three.ensemble.members, key=lambda member: member is leader)
     with contextlib.ExitStack() as stack:
         for member in three.order:
             proxy = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Relay))
-            proxy.member, proxy.routes, proxy.rewords = member, three.routes, request.param == "reworded"
+            proxy.member, proxy.routes = member, three.routes
             threading.Thread(target=proxy.serve_forever, args=[0.005], daemon=True).start()
             stack.callback(proxy.shutdown)
             addresses.append(f"127.0.0.1:{proxy.server_port}")

@@ -232,7 +232,7 @@ fn inverse(source: &Source<'_>, top: &str, selection: Selection, force: &Force) 
     undo::reverse(&all, &rest.unwrap().hidden, (&state(source, top, source.through)).into(), force)
 }
 
-/// How release 0.3.0 undoes a deletion.
+/// A simpler undo of a deletion, which restores what is missing since one moment.
 fn one_moment(source: &Source<'_>, top: &str, selection: Selection, _: &Force) -> Plan {
     undo::plan(&state(source, top, selection.after), &state(source, top, source.through)).only_missing()
 }

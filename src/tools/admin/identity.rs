@@ -76,7 +76,7 @@ pub(crate) struct Identity {
     pub id: Option<ServerId>,
     /// The ensemble's member list.
     pub list: Option<View>,
-    /// False for Apache ZooKeeper and release 0.1, which report only the member list that they started with.
+    /// False for Apache ZooKeeper, which reports only the member list that it started with.
     pub is_list_current: bool,
     /// The TLS client port if this command uses TLS, and otherwise the plain client port.
     pub client_port: Option<u16>,
@@ -224,7 +224,7 @@ impl Identity {
     }
 
     /// Whether this server could be `member`, going by its member list.
-    /// Apache ZooKeeper and release 0.1 report no id while they have no leader.
+    /// Apache ZooKeeper reports no id while it has no leader.
     pub(crate) fn may_be_member(&self, member: &Member) -> bool {
         let own = self.list.as_ref().and_then(|list| list.members.get(&member.id));
         self.id.is_none() && own.is_some_and(|own| own.election_addresses() == member.election_addresses())

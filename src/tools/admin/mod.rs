@@ -25,7 +25,7 @@ pub(crate) fn probe_options(options: &Options) -> Options {
 }
 
 /// Tries one of ringkeeper's own HTTP routes, and falls back to ZooKeeper's AdminServer `commands`.
-/// Apache ZooKeeper, an earlier release or a proxy may lack the route.
+/// Apache ZooKeeper or a proxy may lack the route.
 ///
 /// A single garbled response gives the same error as a missing route. So after the commands have succeeded, the route
 /// gets a second try. The result of the commands is used only if that try fails too.
@@ -113,8 +113,7 @@ impl AdminPorts {
         self.addresses.first().filter(|_| self.addresses.len() == 1 && !self.is_guess)
     }
 
-    /// Probes the ports with the preferences of [`AdminPorts::choose`]. `is_list_current` identifies ringkeeper 0.2 or
-    /// later.
+    /// Probes the ports with the preferences of [`AdminPorts::choose`]. `is_list_current` identifies ringkeeper.
     pub(crate) fn probe_best(&self, options: &Options) -> Result<(AdminAddress, Identity), String> {
         let (mut others, mut errors) = (Vec::new(), Vec::new());
         for address in &self.addresses {

@@ -246,11 +246,10 @@ impl<'a> ContinuousBackup<'a> {
     fn fetch_snapshot(&mut self) -> Outcome {
         let states = self.query_members()?;
         // A new ensemble starts to serve shortly before it has an identity. Wait for that identity, or its data could
-        // be saved into another ensemble's backup. A member of release 0.2, which reports no `limits`, is not waited
-        // for.
+        // be saved into another ensemble's backup.
         if self.ensemble.identity.is_some()
             && let Some(member) =
-                states.serving().iter().find(|it| it.facts.limits.is_some() && it.facts.ensemble.is_none())
+                states.serving().iter().find(|it| it.product == Product::Ringkeeper && it.facts.ensemble.is_none())
         {
             return self.back_off(format!(
                 "{member} has no identity yet, and this directory holds a backup of {}",
@@ -261,7 +260,7 @@ impl<'a> ContinuousBackup<'a> {
             && states.members.iter().all(|it| it.is_serving() && it.product != Product::Ringkeeper)
         {
             return self.back_off(format!(
-                "{} cannot send transactions; --follow needs a member of this release",
+                "{} cannot send transactions; --follow needs a ringkeeper member",
                 states.members[0]
             ));
         }

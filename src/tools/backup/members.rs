@@ -54,14 +54,14 @@ pub(super) struct Facts {
     pub znodes: usize,
     pub sessions: Option<usize>,
     /// What a restore has to wait for.
+    /// The default is for members of 0.7.0, and goes with the first release that cannot upgrade from 0.7.0.
     #[serde(default)]
     pub end_wait: EndWait,
     /// The member's clock, in milliseconds since 1970.
     time: i64,
     /// The ensemble's display name.
-    #[serde(default)]
     name: String,
-    /// `None` if the member runs release 0.2.
+    /// `None` if the facts come from the AdminServer's commands.
     pub limits: Option<Limits>,
     /// The path of the AdminServer's commands.
     pub commands: String,
@@ -88,8 +88,8 @@ pub(super) struct Listed {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Product {
-    /// A ringkeeper release with the `/backup/` routes.
     Ringkeeper,
+    /// Behind a proxy that forwards only the AdminServer's commands.
     RingkeeperWithoutBackupRoutes,
     Apache,
 }

@@ -228,6 +228,7 @@ impl Members {
             return Ok(found);
         }
         // A member of release 0.7.0 leaves out the runs that it takes for intended. Add them from its list of changes.
+        // This goes with the first release that cannot upgrade from 0.7.0.
         let (path, session) = (asked.path.clone(), asked.session);
         let all = Query { path, is_subtree: true, session, since: None, until: None, before: None, limit: LIMIT_MAX };
         let listed = LastAccident::of_changes(self.changes_at(admin, &all, LISTED_CHANGES_MAX)?, asked);

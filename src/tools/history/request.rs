@@ -36,7 +36,7 @@ pub(super) fn get<T: DeserializeOwned>(
     let target = format!("{route}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish());
     let no_history = || {
         unreadable(format!(
-            "{admin} serves no history at {route}: it is Apache ZooKeeper or an older ringkeeper; name another member with --admin"
+            "{admin} serves no history at {route}: it is probably Apache ZooKeeper; name another member with --admin"
         ))
     };
     let failed = |error| match error {

@@ -24,10 +24,8 @@ pub fn handover(args: &HandoverArgs) -> Outcome {
         Some(ms) => outln!("Server {} leads now; the handover took {ms} ms.", answer["leader"]),
         None if args.to.is_some() => outln!("Server {} leads: nothing to do.", answer["leader"]),
         None => {
-            // Releases before 0.6.0 do not send their id.
-            let asked =
-                answer["server"].as_i64().map_or("The server that was asked".to_owned(), |id| format!("Server {id}"));
-            outln!("Server {} leads. {asked} is not the leader, so nothing was changed.", answer["leader"]);
+            let asked = &answer["server"];
+            outln!("Server {} leads. Server {asked} is not the leader, so nothing was changed.", answer["leader"]);
             outln!("To move leadership, use --to ID, or name the leader in --admin.");
         }
     }

@@ -43,7 +43,7 @@ fn print_json(roll: &Roll, ensemble: &EnsembleClient) {
             "mode": roll.mode(*id),
             "zxid": roll.zxid(*id).map(|zxid| zxid.to_string()),
             "in_step": roll.is_in_step(*id),
-            // Scripts may compare this value, so it keeps the released wording.
+            // Scripts may compare this value, so its wording must not change.
             "state": if roll.is_in_step(*id) { "is in step".to_owned() } else { roll.state(*id) },
             "apache": ensemble.apache_version(*id),
         })

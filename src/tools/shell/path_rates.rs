@@ -18,8 +18,7 @@ pub(super) struct PathRates {
     /// The time that the polls of this interval cover.
     seconds: f64,
     /// Reads, writes and bytes so far. The key is a path, and whether the figures are for its children.
-    /// Older servers report no bytes.
-    counts: BTreeMap<(String, bool), (f64, f64, Option<f64>)>,
+    counts: BTreeMap<(String, bool), (f64, f64, f64)>,
     /// Reasons why the figures may be incomplete.
     warnings: BTreeSet<String>,
 }
@@ -50,7 +49,7 @@ impl PathRates {
             let (reads, writes, bytes) = self.counts.entry((hot.path, hot.is_family)).or_default();
             *reads += hot.reads * seconds;
             *writes += hot.writes * seconds;
-            *bytes = hot.bytes.map(|rate| bytes.unwrap_or(0.0) + rate * seconds);
+            *bytes += hot.bytes * seconds;
         }
     }
 
@@ -64,9 +63,9 @@ impl PathRates {
     fn means(self) -> Partial<HotPath> {
         let rate = |count: f64| count / self.seconds;
         let mut items = Vec::from_iter(self.counts.into_iter().map(|((path, is_family), (reads, writes, bytes))| {
-            HotPath { path, is_family, reads: rate(reads), writes: rate(writes), bytes: bytes.map(rate) }
+            HotPath { path, is_family, reads: rate(reads), writes: rate(writes), bytes: rate(bytes) }
         }));
-        sort_by_share(&mut items, |it| [Some(it.reads + it.writes), it.bytes]);
+        sort_by_share(&mut items, |it| [Some(it.reads + it.writes), Some(it.bytes)]);
         items.truncate(PATHS_SHOWN_MAX);
         Partial { items, warnings: Vec::from_iter(self.warnings) }
     }
@@ -91,9 +90,9 @@ mod tests {
     fn polls_count_by_their_duration_and_bytes_rank_too() {
         let hot = |path: &str, reads, bytes| HotPath { path: path.into(), is_family: false, reads, writes: 0.0, bytes };
         let mut rates = PathRates::default();
-        rates.add(vec![hot("/busy", 40.0, Some(40.0))], 3.0);
-        rates.add(vec![hot("/busy", 8.0, Some(8.0)), hot("/large", 4.0, Some(4e6))], 1.0);
+        rates.add(vec![hot("/busy", 40.0, 40.0)], 3.0);
+        rates.add(vec![hot("/busy", 8.0, 8.0), hot("/large", 4.0, 4e6)], 1.0);
         let means = Vec::from_iter(rates.means().items.into_iter().map(|it| (it.reads, it.bytes)));
-        assert_eq!(means, [(1.0, Some(1e6)), (32.0, Some(32.0))]);
+        assert_eq!(means, [(1.0, 1e6), (32.0, 32.0)]);
     }
 }

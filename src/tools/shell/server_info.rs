@@ -50,9 +50,8 @@ pub(super) struct HotPath {
     pub path: String,
     pub reads: f64,
     pub writes: f64,
-    pub bytes: Option<f64>,
+    pub bytes: f64,
     /// The load is that of znodes below `path`.
-    #[serde(default)]
     pub is_family: bool,
 }
 

@@ -104,7 +104,7 @@ impl RateMeter {
             View::Paths => self.paths.take(info).map(|Partial { items, warnings }| {
                 let row = |HotPath { path, reads, writes, bytes, is_family }| {
                     let scope = Cell::text(if is_family { "children" } else { "znode" });
-                    vec![Cell::Fraction(reads), Cell::Fraction(writes), Cell::text(path), size(bytes), scope]
+                    vec![Cell::Fraction(reads), Cell::Fraction(writes), Cell::text(path), size(Some(bytes)), scope]
                 };
                 Partial { items: items.into_iter().map(row).collect(), warnings }
             }),

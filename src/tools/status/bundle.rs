@@ -160,8 +160,7 @@ fn settings(health: &Value) -> Value {
 /// Extracts the health findings. Hides configuration warnings, which may quote a secret under a misspelt key.
 fn findings(health: &Value) -> Value {
     let finding = |it: &Value| {
-        let detail =
-            if super::verdict::topic(it) == "configuration" { json!("(hidden)") } else { it["detail"].clone() };
+        let detail = if it["topic"] == "configuration" { json!("(hidden)") } else { it["detail"].clone() };
         json!({ "level": it["level"], "title": it["title"], "detail": detail })
     };
     health["findings"].as_array().into_iter().flatten().map(finding).collect()

@@ -423,13 +423,8 @@ impl Server {
         self.admin.as_ref().ok().map(|admin| &admin.identity)
     }
 
-    /// The server's `jute.maxbuffer`. Releases before 0.3 report it only on their health page.
     pub(super) fn jute_maxbuffer(&self) -> Option<u64> {
-        let admin = self.admin.as_ref().ok()?;
-        admin.identity.jute_maxbuffer.or_else(|| {
-            let settings = admin.health.as_ref().ok()?["settings"].as_array()?;
-            settings.iter().find(|it| it["key"] == "jute.maxbuffer")?["value"].as_str()?.parse().ok()
-        })
+        self.identity()?.jute_maxbuffer
     }
 
     pub(super) fn version(&self) -> Option<&str> {

@@ -523,7 +523,7 @@ fn check_access_rules(observed: &Observed, found: &mut Findings) {
     for server in without_rules.into_iter().filter(|_| !modes.is_empty()) {
         let next = match server.version().map(release) {
             Some((APACHE, _)) => "Apache ZooKeeper enforces no access rules. Replace it, or keep clients away from it.",
-            _ => "Set ringkeeper.accessFile there. A release before 0.6.0 enforces nothing, so upgrade it first.",
+            _ => "Set ringkeeper.accessFile there.",
         };
         found.add(Level::Warning, Some(server), "has no access rules, although other members have them", next);
     }
@@ -579,23 +579,11 @@ fn check_health(observed: &Observed, found: &mut Findings) {
     found.0.extend(unchecked);
 }
 
-/// The stable name of a finding of the console. Older servers send only a title.
-pub(super) fn topic(finding: &serde_json::Value) -> &str {
-    finding["topic"].as_str().unwrap_or(match finding["title"].as_str() {
-        Some("Readiness") => "RingkeeperNoLeader",
-        Some("Quorum") => "RingkeeperQuorumAtRisk",
-        Some("Members") => "RingkeeperMemberBehind",
-        Some("Certificate trust") => "RingkeeperCertificateRejected",
-        Some("Configuration") => "configuration",
-        _ => "",
-    })
-}
-
 fn report_health_page(server: &Server, health: &serde_json::Value, found: &mut Findings) {
     for finding in health["findings"].as_array().into_iter().flatten() {
         let text = |name: &str| finding[name].as_str().unwrap_or_default();
         let level = if text("level") == "bad" { Level::Problem } else { Level::Warning };
-        match topic(finding) {
+        match text("topic") {
             _ if text("level") == "good" => {}
             // Other functions in this file report these topics.
             "RingkeeperNoLeader"

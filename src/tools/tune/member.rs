@@ -113,7 +113,7 @@ impl Member {
             Err(why) => Some(format!("cannot be reached: {why}")),
             Ok(([before, after], time)) => {
                 let interval = Interval { before: Scrape::parse(before), after: Scrape::parse(after) };
-                member.read_from(&interval, time.as_secs_f64(), &release).err()
+                member.read_from(&interval, time.as_secs_f64()).err()
             }
         };
         member.settings.extend(
@@ -122,7 +122,7 @@ impl Member {
         member
     }
 
-    fn read_from(&mut self, interval: &Interval<'_>, seconds: f64, release: &str) -> Result<(), String> {
+    fn read_from(&mut self, interval: &Interval<'_>, seconds: f64) -> Result<(), String> {
         let Interval { before, after } = interval;
         if after.get("ringkeeper_has_leader") == Some(0.0) {
             return Err("has no leader; run `ringkeeper status`".to_owned());
@@ -148,9 +148,6 @@ impl Member {
         }
         let names = after.by_label("ringkeeper_executor_busy_seconds_total", "executor");
         self.executors = names.into_iter().map(|(name, _)| executor(interval, name, seconds)).collect();
-        if after.by_label(&format!("{STAGE_METRIC}_count"), "stage").is_empty() {
-            return Err(format!("runs the older release {release}, which does not measure stages; upgrade it"));
-        }
         let stages = Stage::ALL.map(|it| interval.mean(STAGE_METRIC, &format!("{{stage=\"{}\"}}", it.name())));
         // The stage histograms hold only a sample of the writes, so take the count from `updatelatency`.
         let count = interval.growth("updatelatency_count").filter(|it| *it > 0.0 && stages.iter().any(Option::is_some));

@@ -54,7 +54,7 @@ fn combine(answers: Answers<Evidence>) -> Result<(Evidence, Vec<String>), String
     let (mut all, mut missing) = (None::<Evidence>, Vec::new());
     for (id, answer) in answers {
         let why = match (answer, &mut all) {
-            (Err(why), _) if lacks_route(&why) => "runs Apache ZooKeeper or a release before 0.7.0".to_owned(),
+            (Err(why), _) if lacks_route(&why) => "serves no records, so it probably runs Apache ZooKeeper".to_owned(),
             (Err(why), _) => format!("could not be asked: {why}"),
             (Ok(Evidence { present: None, candidate: None, .. }), _) => {
                 "records nothing, because it has no ringkeeper.accessCandidateFile. See `ringkeeper help access`"
