@@ -25,7 +25,6 @@ pub(crate) fn of(words: &[String]) -> Form {
     }
     match names[..] {
         _ if !wants_json => Form::Text,
-        ["shell", ..] => Form::ShellJson,
         ["health"] | ["ok-to-stop"] | ["backup", "verify"] => Form::JsonAnswer,
         _ => Form::Json,
     }
@@ -61,8 +60,8 @@ mod tests {
             ("inspect zk1.json", Form::Text),
             ("backup verify x --json", Form::JsonAnswer),
             ("ok-to-stop banana --json", Form::JsonAnswer),
-            ("shell ls / -o json", Form::ShellJson),
-            ("shell banana --output json", Form::ShellJson),
+            ("shell ls / -o json", Form::Json),
+            ("shell banana --output json", Form::Json),
             ("shell lock /a -- program --json", Form::Text),
         ] {
             assert_eq!(of(&Vec::from_iter(line.split(' ').map(str::to_owned))), form, "{line}");

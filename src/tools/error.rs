@@ -31,17 +31,15 @@ pub struct CommandError {
     exit_code: u8,
 }
 
-/// How an error is printed. Each form is released, so scripts depend on it.
+/// How an error is printed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
     /// `ringkeeper: TEXT [CODE]` on standard error.
     Text,
-    /// An object with `ok`, `error` and `code` on standard error.
+    /// An object with `error`, `code` and perhaps `hint` on standard error.
     Json,
     /// That object on standard output, and the text on standard error. For commands whose result is yes or no.
     JsonAnswer,
-    /// As `Json`, but without `ok`, and `error` does not repeat the code.
-    ShellJson,
 }
 
 impl CommandError {
@@ -131,20 +129,14 @@ impl CommandError {
         self.sentence() + &String::from_iter(code.chain(self.next_steps.iter().map(|line| format!("\n{line}"))))
     }
 
-    fn json(&self, form: Form) -> Value {
-        let mut object = match form {
-            Form::ShellJson => json!({ "error": self.sentence(), "code": self.code }),
-            _ => json!({ "ok": false, "error": self.line(), "code": self.code }),
-        };
-        if !self.hints.is_empty() {
-            object["hint"] = self.hints.join("; ").into();
+    fn json(&self) -> Value {
+        let mut object = json!({ "error": self.sentence(), "code": self.code });
+        let hints = (!self.hints.is_empty()).then(|| self.hints.join("; "));
+        let advice = Vec::from_iter(hints.into_iter().chain(self.next_steps.iter().cloned()));
+        if !advice.is_empty() {
+            object["hint"] = advice.join("\n").into();
         }
         object
-    }
-
-    /// Prints the part of [`Form::JsonAnswer`] that goes to standard output.
-    pub(crate) fn print_answer(&self) {
-        outln!("{}", json_text(&self.json(Form::JsonAnswer)));
     }
 
     /// Prints the error after all waiting lines of the log, and returns the exit code.
@@ -153,11 +145,11 @@ impl CommandError {
             return self.exit_code;
         }
         if form == Form::JsonAnswer {
-            self.print_answer();
+            outln!("{}", json_text(&self.json()));
         }
         Log::finish(&match form {
             Form::Text | Form::JsonAnswer => format!("ringkeeper: {}\n", sanitize(&self.line(), "\n\t")),
-            Form::Json | Form::ShellJson => json_text(&self.json(form)) + "\n",
+            Form::Json => json_text(&self.json()) + "\n",
         });
         self.exit_code
     }
@@ -245,10 +237,10 @@ mod tests {
     }
 
     #[test]
-    fn json_keeps_its_released_keys() {
+    fn json_has_the_code_once_and_all_advice_in_the_hint() {
         let error = CommandError::new("RK8003", "gone");
-        assert_eq!(error.json(Form::ShellJson).to_string(), r#"{"error":"gone","code":"RK8003"}"#);
-        assert_eq!(error.json(Form::JsonAnswer).to_string(), r#"{"ok":false,"error":"gone [RK8003]","code":"RK8003"}"#);
-        assert_eq!(error.hint("add -f").json(Form::Json)["hint"], "add -f");
+        assert_eq!(error.json().to_string(), r#"{"error":"gone","code":"RK8003"}"#);
+        assert_eq!(error.clone().hint("add -f").json()["hint"], "add -f");
+        assert_eq!(error.hint("add -f").next_step("Run: x").json()["hint"], "add -f\nRun: x");
     }
 }

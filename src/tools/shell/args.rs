@@ -47,7 +47,7 @@ impl CommonFlags {
     }
 
     pub(crate) fn error_form(self) -> Form {
-        if self.format() == Some(Format::Json) { Form::ShellJson } else { Form::Text }
+        if self.format() == Some(Format::Json) { Form::Json } else { Form::Text }
     }
 
     /// The options of one line, on top of those of the whole shell.

@@ -1,4 +1,4 @@
-//! With `--json`, every command reports a failure as JSON that has its code.
+//! With `--json`, every command reports a failure as JSON of one shape.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -41,9 +41,11 @@ fn assert_fails_with(exit_code: i32, code: &str, command: &str, arguments: &str)
         .unwrap_or_else(|_| panic!("{line}: {stdout:?}, {stderr:?}"));
     assert_eq!((done.status.code(), object["code"].as_str()), (Some(exit_code), Some(code)), "{line}: {object}");
     let error = object["error"].as_str().unwrap();
-    assert_eq!(error.matches("[RK").count(), usize::from(command != "shell"), "{line}: {error}");
+    assert!(!error.contains("[RK"), "{line}: {error}");
+    let keys = BTreeSet::from_iter(object.as_object().unwrap().keys().map(String::as_str).filter(|key| *key != "hint"));
+    assert_eq!(keys, BTreeSet::from(["code", "error"]), "{line}");
     match is_answer {
-        true => assert_eq!(stderr, format!("ringkeeper: {error}\n")),
+        true => assert_eq!(stderr, format!("ringkeeper: {error} [{code}]\n")),
         false => assert_eq!(stdout, "", "{line}"),
     }
 }
