@@ -68,7 +68,7 @@ fn run_client(server: &Endpoint, cpu: Option<usize>, progress: &Progress) -> Res
     }
     while !progress.is_over.load(Relaxed) {
         let mut stream = server.connect_and_send(0, ANSWER_TIMEOUT, b"ruok")?;
-        stream.finish_handshake(server.address, &server.host)?;
+        stream.finish_handshake(server.address, &server.host).map_err(|why| why.to_string())?;
         if stream.read_to_end(&mut Vec::new()).map_err(|e| format!("TLS with {server}: {e}"))? == 0 {
             return Err(format!("{server} closed a connection without an answer"));
         }

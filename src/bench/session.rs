@@ -73,7 +73,7 @@ pub(crate) fn open_batch(
         thread::yield_now();
     }
     for (server, stream) in streams.iter_mut().filter(|(server, _)| server.tls.is_some()) {
-        stream.finish_handshake(server.address, &server.host)?;
+        stream.finish_handshake(server.address, &server.host).map_err(|why| why.to_string())?;
         thread::yield_now();
     }
     let take = |(server, stream)| {
@@ -123,7 +123,7 @@ pub(crate) fn close_all(mut sessions: Vec<Opened>) -> Result<(), String> {
 
 fn open_one(server: &Endpoint, timeout_ms: u32, timeout: Duration) -> Result<Opened, String> {
     let mut stream = send_handshake(server, 0, timeout_ms, timeout)?;
-    stream.finish_handshake(server.address, &server.host)?;
+    stream.finish_handshake(server.address, &server.host).map_err(|why| why.to_string())?;
     Ok(receive_handshake(server, stream)?)
 }
 

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use ringkeeper_wire::base::PeerAddress;
 
-use super::dial::{self, CONNECTION_CLOSED, NO_CLIENT_PORT, NO_SESSION};
-use super::words::{Answer, at_once};
-use super::{Error, Options, ask};
+use super::{Answer, Cause, Error, Options, ask, dial};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -40,18 +38,13 @@ impl Protocol {
     }
 }
 
-/// Improves the error of a failed attempt to connect. That error has a clause for each server, which may say only "it
-/// closes the connection". This function probes each such server, and replaces its clause with the cause.
-pub(crate) fn with_causes(error: Error, options: &Options) -> Error {
-    let Error::Unreachable(why) = error else { return error };
-    let symptom = |server: &PeerAddress| {
-        let symptoms = [format!("{server} {NO_SESSION}: {CONNECTION_CLOSED}"), format!("{server} {NO_CLIENT_PORT}")];
-        symptoms.into_iter().find(|symptom| why.contains(symptom))
-    };
-    let found: Vec<_> = at_once(&options.servers, |server| {
-        Some((symptom(server)?, format!("{server} {NO_SESSION}: {}", cause(options, server)?)))
-    });
-    Error::Unreachable(found.into_iter().flatten().fold(why, |all, (symptom, cause)| all.replace(&symptom, &cause)))
+/// Replaces the error of a failed attempt to connect with its cause, if the error shows only a symptom.
+pub(crate) fn with_cause(options: &Options, server: &PeerAddress, error: &Error) -> Error {
+    let is_symptom = matches!(error.outage_cause(), Some(Cause::Closed | Cause::OtherProtocol));
+    match is_symptom.then(|| cause(options, server)).flatten() {
+        Some(cause) => Error::unreachable(format_args!("{server} gives no session: {cause}")),
+        None => error.clone(),
+    }
 }
 
 /// Explains why `server` closed the connection on `srvr`, or sent something other than a `srvr` reply.
@@ -59,7 +52,7 @@ pub(crate) fn with_causes(error: Error, options: &Options) -> Error {
 pub fn why_no_answer(options: &Options, server: &PeerAddress, response: &Result<String, Error>) -> Option<String> {
     let has_hung_up = match response {
         Ok(text) => super::field(text, "Mode").is_none() && Answer::of(server, response.clone()) != Answer::NotServing,
-        Err(error) => error.to_string().ends_with(CONNECTION_CLOSED),
+        Err(error) => error.outage_cause() == Some(Cause::Closed),
     };
     has_hung_up.then(|| cause(options, server))?
 }

@@ -12,7 +12,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Reader, Writer};
 
 use super::session::{ConnectResponse, XID_AUTH, auth_record, request_frame};
-use super::{Error, Login, Options, Stream, kerberos};
+use super::{Cause, Error, Login, Options, Outage, Stream, kerberos};
 
 /// The size limit for a reply. The names of several million children fit.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
@@ -47,8 +47,8 @@ impl AddressOrder {
 }
 
 /// Connects to the first address of `server` that accepts. `timeout` holds for each later read and write, too.
-pub fn open(options: &Options, server: &PeerAddress, order: AddressOrder, timeout: Duration) -> Result<Stream, String> {
-    let failed = |error: io::Error| format!("cannot connect to {server}: {}", explain(&error));
+pub fn open(options: &Options, server: &PeerAddress, order: AddressOrder, timeout: Duration) -> Result<Stream, Outage> {
+    let failed = |error: io::Error| Outage::of_io(format_args!("cannot connect to {server}"), &error);
     let mut connected = Err(io::Error::other("the name has no address"));
     let mut addresses: Vec<_> = (&*server.host, server.port).to_socket_addrs().map_err(failed)?.collect();
     order.apply(&mut addresses);
@@ -59,47 +59,32 @@ pub fn open(options: &Options, server: &PeerAddress, order: AddressOrder, timeou
     socket.set_nodelay(true).map_err(failed)?;
     socket.set_read_timeout(Some(timeout)).map_err(failed)?;
     socket.set_write_timeout(Some(timeout)).map_err(failed)?;
-    let session = options.tls.as_ref().map(|client| tls::Session::connect(client, address.ip())).transpose()?;
-    let mut stream = Stream::new(socket, session);
+    let session = options.tls.as_ref().map(|client| tls::Session::connect(client, address.ip())).transpose();
+    let mut stream = Stream::new(socket, session.map_err(|why| Outage::new(Cause::Other, why))?);
     stream.finish_handshake(address, &server.host)?;
     Ok(stream)
 }
 
 /// Sends `request` on a new connection, and reads until the server closes it.
 pub(crate) fn exchange(options: &Options, server: &PeerAddress, request: &str) -> Result<String, Error> {
-    let failed = |why: &dyn std::fmt::Display| Error::Unreachable(format!("{server} does not answer: {why}"));
+    let failed = |error| Error::Unreachable(Outage::of_io(format_args!("{server} does not answer"), &error));
     let deadline = Instant::now() + options.connect_timeout;
     let mut stream =
         open(options, server, AddressOrder::default(), options.connect_timeout).map_err(Error::Unreachable)?;
-    stream.write_all(request.as_bytes()).map_err(|error| failed(&error))?;
+    stream.write_all(request.as_bytes()).map_err(failed)?;
     let (mut answer, mut piece) = (Vec::new(), [0; 16 << 10]);
     loop {
         match stream.read(&mut piece) {
             Ok(0) => break,
             Ok(count) => answer.extend_from_slice(&piece[..count]),
             Err(error) if error.kind() == ErrorKind::ConnectionReset && !answer.is_empty() => break,
-            Err(error) => return Err(failed(&explain(&error))),
+            Err(error) => return Err(failed(error)),
         }
         if answer.len() > ANSWER_BYTES_MAX || Instant::now() > deadline {
-            return Err(failed(&"the answer is too long, or takes too long"));
+            return Err(failed(io::Error::other("the answer is too long, or takes too long")));
         }
     }
     Ok(String::from_utf8_lossy(&answer).into_owned())
-}
-
-// `diagnosis` searches error messages for these texts, because the public `Error` holds its cause only as a string.
-pub(crate) const NO_SESSION: &str = "gives no session";
-pub(crate) const NO_CLIENT_PORT: &str = "does not answer like a client port";
-pub(crate) const CONNECTION_CLOSED: &str = "it closes the connection";
-
-/// A socket error in words for the user.
-pub fn explain(error: &io::Error) -> String {
-    match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
-        ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),
-        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => CONNECTION_CLOSED.to_owned(),
-        _ => error.to_string(),
-    }
 }
 
 /// A connection that does not carry requests yet.
@@ -109,10 +94,10 @@ pub struct Handshake<'a> {
 }
 
 impl Handshake<'_> {
-    pub fn request_session(&mut self, request: &[u8]) -> Result<ConnectResponse, Error> {
+    pub(crate) fn request_session(&mut self, request: &[u8]) -> Result<ConnectResponse, Error> {
         let reply = self.exchange(request)?;
         if reply.starts_with(&CLICKHOUSE_REFUSAL_VERSION.to_be_bytes()) {
-            return Err(Error::Unreachable(format!("{} {NO_SESSION}: it has no leader", self.server)));
+            return Err(Error::unreachable(format!("{} gives no session: it has no leader", self.server)));
         }
         Ok(ConnectResponse::decode(&reply)?)
     }
@@ -147,7 +132,7 @@ impl Handshake<'_> {
         let mut record = Vec::new();
         Writer(&mut record).buffer(Some(token));
         let reply = self.call(0, OpCode::Sasl, &record).map_err(|error| match error {
-            Error::Unreachable(why) => Error::Unreachable(format!("{why}; SASL may not be configured on that server")),
+            Error::Unreachable(why) => Error::unreachable(format!("{why}; SASL may not be configured on that server")),
             other => other,
         })?;
         Ok(Reader::new(&reply).buffer()?.unwrap_or_default().to_vec())
@@ -167,12 +152,14 @@ impl Handshake<'_> {
     }
 
     fn exchange(&mut self, request: &[u8]) -> Result<Vec<u8>, Error> {
-        let failed = |error| Error::Unreachable(format!("{} {NO_SESSION}: {}", self.server, explain(&error)));
+        let failed =
+            |error| Error::Unreachable(Outage::of_io(format_args!("{} gives no session", self.server), &error));
         let mut length = [0; 4];
         self.stream.write_all(request).and_then(|()| self.stream.read_exact(&mut length)).map_err(failed)?;
         let length = u32::from_be_bytes(length) as usize;
         if length > HANDSHAKE_BYTES_MAX {
-            return Err(Error::Protocol(format!("{} {NO_CLIENT_PORT}", self.server)));
+            let message = format!("{} does not answer like a client port", self.server);
+            return Err(Error::Unreachable(Outage::new(Cause::OtherProtocol, message)));
         }
         let mut reply = vec![0; length];
         self.stream.read_exact(&mut reply).map_err(failed)?;

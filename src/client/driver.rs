@@ -14,7 +14,7 @@ use super::clock::Instant;
 use super::dial::{self, Handshake};
 use super::listener::{EventQueue, Listener, Task};
 use super::session::Session;
-use super::{Error, Options, Stream};
+use super::{Cause, Error, Options, Outage, Stream, at_once, diagnosis};
 
 /// The first and the longest pause after all servers were tried. The pause doubles each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -91,8 +91,15 @@ impl Driver {
         let deadline = Instant::now() + self.shared.options.connect_timeout;
         loop {
             match self.try_each_server() {
-                Err(Error::Unreachable(_)) if self.was_reachable && Instant::now() < deadline => self.back_off(),
-                result => return result,
+                Ok(connection) => return Ok(connection),
+                Err(NoSession::Final(error)) => return Err(error),
+                Err(NoSession::Failures(_)) if self.was_reachable && Instant::now() < deadline => self.back_off(),
+                Err(NoSession::Failures(failures)) => {
+                    let options = &self.shared.options;
+                    let causes: Vec<_> =
+                        at_once(&failures, |(server, error)| diagnosis::with_cause(options, server, error));
+                    return Err(combined(&causes));
+                }
             }
         }
     }
@@ -127,10 +134,11 @@ impl Driver {
                         self.backoff = BACKOFF.0;
                     }
                 }
-                Err(why @ Error::Unreachable(_)) => {
+                Err(NoSession::Failures(failures)) => {
+                    let why = combined(failures.iter().map(|(_, error)| error));
                     self.shared.session().fail_overdue(Instant::now(), self.shared.options.connect_timeout, &why)
                 }
-                Err(why) => self.shared.update(|session| session.end(why)),
+                Err(NoSession::Final(why)) => self.shared.update(|session| session.end(why)),
             }
             self.back_off();
         }
@@ -142,17 +150,17 @@ impl Driver {
     }
 
     /// Tries each server once.
-    fn try_each_server(&mut self) -> Result<Connection, Error> {
+    fn try_each_server(&mut self) -> Result<Connection, NoSession> {
         let servers = self.servers.clone();
-        let mut reasons = Vec::new();
+        let mut failures = Vec::new();
         for _ in &servers {
             let server = &servers[self.connect_attempts % servers.len()];
             match self.try_server(server) {
-                Err(Error::Unreachable(why) | Error::Protocol(why)) => reasons.push(why),
-                result => return result,
+                Err(error @ (Error::Unreachable(_) | Error::Protocol(_))) => failures.push((server.clone(), error)),
+                result => return result.map_err(NoSession::Final),
             }
         }
-        Err(Error::Unreachable(reasons.join("; ")))
+        Err(NoSession::Failures(failures))
     }
 
     fn try_server(&mut self, server: &PeerAddress) -> Result<Connection, Error> {
@@ -168,7 +176,9 @@ impl Driver {
         let handshake_sent_at = Instant::now();
         let response = handshake.request_session(&request);
         // A server that refuses the session counts as reachable. A port with another protocol does not.
-        self.was_reachable |= !matches!(response, Err(Error::Protocol(_)));
+        self.was_reachable |= !response.as_ref().is_err_and(|error| {
+            matches!(error, Error::Protocol(_)) || error.outage_cause() == Some(Cause::OtherProtocol)
+        });
         let is_new = self.shared.session().status.server.is_none();
         self.shared.session().on_connect_response(server, response?)?;
         if let Some(login) = &options.login
@@ -222,8 +232,23 @@ impl Driver {
     }
 }
 
+/// Why a pass over the servers gave no session.
+enum NoSession {
+    /// Each server failed in its own way. A later pass may succeed.
+    Failures(Vec<(PeerAddress, Error)>),
+    /// No other server would decide differently.
+    Final(Error),
+}
+
+/// The errors of several servers as one. It has a cause only if they all have the same.
+fn combined<'a>(errors: impl IntoIterator<Item = &'a Error>) -> Error {
+    let (causes, messages): (Vec<_>, Vec<_>) = errors.into_iter().map(|it| (it.outage_cause(), it.to_string())).unzip();
+    let common = causes.into_iter().reduce(|one, other| one.filter(|_| one == other)).flatten();
+    Error::Unreachable(Outage::new(common.unwrap_or(Cause::Other), messages.join("; ")))
+}
+
 fn cannot_start(error: io::Error) -> Error {
-    Error::Unreachable(format!("cannot start a client: {error}"))
+    Error::unreachable(format!("cannot start a client: {error}"))
 }
 
 /// An established connection, with its input and output buffers.

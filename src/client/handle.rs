@@ -47,7 +47,7 @@ impl Client {
 
     fn connect_to(seed: Option<u64>, options: &Options) -> Result<Client, Error> {
         let mut driver = Driver::new(options, seed, Box::new(drop))?;
-        let link = driver.connect().map_err(|error| super::diagnosis::with_causes(error, options))?;
+        let link = driver.connect()?;
         Ok(Client { shared: driver.spawn(Some(link))? })
     }
 

@@ -11,7 +11,7 @@ use mio::{Interest, Registry, Token};
 use ringkeeper_auth::tls::Session;
 use ringkeeper_wire::base::WallMs;
 
-use ringkeeper_wire::phrases::TLS_FAILED;
+use super::{Cause, Outage};
 
 /// Bytes of records that one read of a socket asks for.
 const INCOMING_BYTES: usize = 64 << 10;
@@ -68,11 +68,17 @@ impl Stream {
     }
 
     /// Completes the TLS handshake, if there is one, and checks that the certificate names `server` or `host`.
-    pub fn finish_handshake(&mut self, server: SocketAddr, host: &str) -> Result<(), String> {
+    pub fn finish_handshake(&mut self, server: SocketAddr, host: &str) -> Result<(), Outage> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         tls.finish_handshake(&self.socket, server, host).map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{server} does not answer: timed out"),
-            _ => format!("{TLS_FAILED} {server}: {error}"),
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => {
+                Outage::of_io(format_args!("{server} does not answer"), &error)
+            }
+            _ => {
+                let cause =
+                    if Cause::of(&error) == Cause::TlsRejected { Cause::TlsRejected } else { Cause::TlsUnanswered };
+                Outage::new(cause, format_args!("TLS with {server}: {error}"))
+            }
         })
     }
 
@@ -118,6 +124,11 @@ impl Write for Stream {
     }
 }
 
+/// An error of the TLS layer. [`Cause::of`] recognizes it by its kind.
+fn rejected(why: impl ToString) -> io::Error {
+    io::Error::new(ErrorKind::PermissionDenied, why.to_string())
+}
+
 impl TlsLayer {
     fn finish_handshake(&mut self, socket: &TcpStream, server: SocketAddr, host: &str) -> io::Result<()> {
         while !self.session.is_open() {
@@ -128,7 +139,7 @@ impl TlsLayer {
         }
         let now = WallMs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64);
         // Verifies the identity in the server's certificate.
-        self.session.other(server.ip(), &[host.to_owned()], now).map_err(io::Error::other)?;
+        self.session.other(server.ip(), &[host.to_owned()], now).map_err(rejected)?;
         self.send(socket)
     }
 
@@ -162,7 +173,7 @@ impl TlsLayer {
     fn receive(&mut self, mut socket: &TcpStream) -> io::Result<usize> {
         INCOMING.with_borrow_mut(|incoming| {
             let count = socket.read(incoming)?;
-            self.session.take(&incoming[..count], &mut self.plaintext).map_err(io::Error::other)?;
+            self.session.take(&incoming[..count], &mut self.plaintext).map_err(rejected)?;
             Ok(count)
         })
     }

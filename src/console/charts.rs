@@ -230,7 +230,7 @@ async fn ask_others(console: &Console, after: i64) -> Result<Vec<Value>, Failure
     let answers = console.ask_others::<Vec<Value>>(&target, options, None).await?;
     let series = answers.into_iter().map(|(id, answer)| match answer {
         Ok(points) => json!({ "member": id.to_string(), "points": points }),
-        Err(why) => json!({ "member": id.to_string(), "points": [], "why": why }),
+        Err(why) => json!({ "member": id.to_string(), "points": [], "why": why.error }),
     });
     Ok(series.collect())
 }

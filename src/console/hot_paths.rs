@@ -70,7 +70,7 @@ async fn reads_at_others(user: &User, seconds: Option<u32>) -> Result<Gathered<L
     let options = console.peer_options().await?.admin.clone();
     for (id, answer) in console.ask_others::<MemberReads>(&target, options, user.credentials.clone()).await? {
         let mut add_missing = |why: &str| all.missing.push(Missing { member: id.to_string(), why: why.to_owned() });
-        let Ok(reads) = answer.inspect_err(|why| add_missing(why)) else { continue };
+        let Ok(reads) = answer.inspect_err(|why| add_missing(&why.error)) else { continue };
         if reads.needs_login && user.name().is_some() {
             add_missing(
                 "access rules or ACLs hide some of its reads, because a login is forwarded only over TLS or loopback",

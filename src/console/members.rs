@@ -8,6 +8,7 @@ use ringkeeper_auth::tls;
 use ringkeeper_client::Options;
 use ringkeeper_client::at_once;
 use ringkeeper_http::admin_ports;
+use ringkeeper_remote::codes::Coded;
 use ringkeeper_remote::http;
 use ringkeeper_remote::http::Sender;
 use ringkeeper_state::mail::SurveyKind;
@@ -88,7 +89,7 @@ impl Console {
         target: &str,
         options: Options,
         credentials: Option<String>,
-    ) -> Result<Vec<(ServerId, Result<T, String>)>, Failure> {
+    ) -> Result<Vec<(ServerId, Result<T, Coded<String>>)>, Failure> {
         let (mut ports, target) = (self.admin_ports().await?, format!("/api/own/{target}"));
         ports.retain(|(id, _)| Some(id.0) != self.control.config.server_id);
         Ok(aside(move || at_once(&ports, |(id, at)| (*id, ask(*id, at, &target, &options, credentials.as_deref()))))
@@ -107,15 +108,15 @@ fn ask<T: DeserializeOwned>(
     target: &str,
     options: &Options,
     credentials: Option<&str>,
-) -> Result<T, String> {
+) -> Result<T, Coded<String>> {
     let get = |sender, target, id_field: &str| {
         let response = http::request_as(sender, options, &at.to_string(), "GET", target);
-        let response = response.map_err(|it| it.error.to_string())?;
+        let response = response.map_err(|it| it.map(|error| error.to_string()))?;
         match response[id_field].as_str() == Some(&id.to_string()) {
             true => Ok(response),
-            false => Err(format!(
+            false => Err(Coded::from(format!(
                 "{at} is the admin port of another server: name the right one in ringkeeper.consoleMembers"
-            )),
+            ))),
         }
     };
     // The port may be a guess, so it gets a login only if it is that member's.
@@ -124,7 +125,7 @@ fn ask<T: DeserializeOwned>(
     }
     let mut response = get(credentials.map_or(Sender::Anonymous, Sender::OnBehalfOf), target, "member")?;
     serde_json::from_value(response["answer"].take())
-        .map_err(|error| format!("cannot parse the answer of {at}: {error}"))
+        .map_err(|error| format!("cannot parse the answer of {at}: {error}").into())
 }
 
 impl User {
@@ -139,7 +140,7 @@ impl User {
         for (id, answer) in self.console.ask_others::<Vec<T>>(target, options, self.credentials.clone()).await? {
             match answer {
                 Ok(rows) => all.rows.extend(rows),
-                Err(why) => all.missing.push(Missing { member: id.to_string(), why }),
+                Err(Coded { error: why, .. }) => all.missing.push(Missing { member: id.to_string(), why }),
             }
         }
         Ok(all)

@@ -301,7 +301,7 @@ fn failure(error: Error) -> Failure {
         Error::Empty | Error::Stopped => StatusCode::SERVICE_UNAVAILABLE,
         Error::Damaged(_) | Error::NoSnapshot(_) | Error::Unreadable(_) => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    Failure::new(status, error.to_string()).with_code(match error {
+    Failure::new(status, format!("{error} [{}]", error.code())).with_code(match error {
         Error::Hidden(_) => Code::HiddenByAcl,
         Error::Forgotten(_) => Code::Forgotten,
         _ => Code::Other,

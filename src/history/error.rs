@@ -140,8 +140,7 @@ impl fmt::Display for Error {
                 "the history query timed out. Try again: the indexes built so far make the next query faster",
             ),
             Error::Unreadable(why) => f.write_str(why),
-        }?;
-        write!(f, " [{}]", self.code())
+        }
     }
 }
 

@@ -7,7 +7,6 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_auth::tls::ClientAuth;
 use ringkeeper_state::mail::{Audited, Outcome, SurveyKind};
 use ringkeeper_state::tree::acl::SUPER;
@@ -41,7 +40,7 @@ impl Control {
         let needs_certificate =
             self.config.client.secure.tls.client_auth == ClientAuth::Need && !self.has_plain_port().await?;
         let why = if needs_certificate && !ids.iter().any(|id| id.scheme == "x509" || id.scheme == SUPER) {
-            format!("clients of this server need a {CERTIFICATE}: present one, or log in as the super user")
+            "clients of this server need a certificate: present one, or log in as the super user".to_owned()
         } else if !self.machines.shard(move |shard, _, _| shard.settings().admits(&ids)).await? {
             format!("this server enforces a login by {}", self.config.auth.enforce_auth_schemes.join(" or "))
         } else if !access.has_checked_login(&self.config.auth.enforce_auth_schemes) {

@@ -58,6 +58,12 @@ pub struct Coded<E> {
     pub error: E,
 }
 
+impl<E> Coded<E> {
+    pub fn map<T>(self, convert: impl FnOnce(E) -> T) -> Coded<T> {
+        Coded { code: self.code, error: convert(self.error) }
+    }
+}
+
 impl<E> From<E> for Coded<E> {
     fn from(error: E) -> Coded<E> {
         Coded { code: Code::Other, error }

@@ -15,14 +15,9 @@ use serde_json::Value;
 pub use transfer::{Head, Transfer};
 
 use super::codes::{Code, Coded};
-use ringkeeper_client::Protocol;
-use ringkeeper_client::{Error, Options, dial, parse_address};
-use ringkeeper_wire::phrases::{NEEDS_RINGKEEPER, WANTS_TLS};
+use ringkeeper_client::{Error, Options, Outage, Protocol, dial, parse_address};
 
 pub const ADMIN_PORT: u16 = 8080;
-
-/// Appended to the message of a [`Code::NoSuchRoute`] error, because the public [`Error`] has no field for the code.
-const LACKS_ROUTE: &str = "(the server lacks this route)";
 
 type Answer = Result<Value, Coded<Error>>;
 
@@ -51,12 +46,6 @@ pub fn request_as(sender: Sender<'_>, options: &Options, server: &str, method: &
     with_port(options, server, |port| exchange(port, port.credentials(sender)?, method, target))?
 }
 
-/// Whether an error message from [`request`] means that the server does not have the requested URL path. It looks for
-/// the two endings that this file appends to such a message, so the server's own wording does not matter.
-pub fn lacks_route(error: &str) -> bool {
-    error.ends_with(NEEDS_RINGKEEPER) || error.ends_with(LACKS_ROUTE)
-}
-
 /// An admin port, and how one attempt reaches it.
 struct Port {
     address: PeerAddress,
@@ -72,7 +61,7 @@ struct Port {
 /// Without a scheme in `server`, a failed TLS attempt is repeated without TLS if the port speaks plain HTTP.
 fn with_port<T>(options: &Options, server: &str, attempt: impl Fn(&Port) -> Result<T, Error>) -> Result<T, Error> {
     if server.contains(',') {
-        return Err(Error::Unreachable(format!(
+        return Err(Error::unreachable(format!(
             "{server}: this command takes only one admin port; name it with --admin"
         )));
     }
@@ -80,11 +69,11 @@ fn with_port<T>(options: &Options, server: &str, attempt: impl Fn(&Port) -> Resu
         (None, tls) => (tls.clone(), server),
         (Some(("http", address)), _) => (None, address),
         (Some(("https", address)), Some(tls)) => (Some(tls.clone()), address),
-        _ => return Err(Error::Unreachable(format!("{server}: write http://, or https:// with --trust-store"))),
+        _ => return Err(Error::unreachable(format!("{server}: write http://, or https:// with --trust-store"))),
     };
     let may_fall_back = tls.is_some() && !server.contains("://");
     let port = Port {
-        address: parse_address(address.trim_end_matches('/'), ADMIN_PORT).map_err(Error::Unreachable)?,
+        address: parse_address(address.trim_end_matches('/'), ADMIN_PORT).map_err(Error::unreachable)?,
         options: Options { tls, ..options.clone() },
         is_plain_by_request: server.starts_with("http://"),
         is_fallback: false,
@@ -111,20 +100,22 @@ fn authorization_value<'a>(login: Option<&'a str>, options: &Options) -> Result<
     Ok(claim)
 }
 
+fn no_answer(address: &PeerAddress, error: &io::Error) -> Error {
+    Error::Unreachable(Outage::of_io(format_args!("{address} does not answer"), error))
+}
+
 /// Sends one request. The outer error means that no HTTP response arrived. The server's refusal is inside the
 /// [`Answer`].
 fn exchange(port: &Port, credentials: Credentials, method: &str, target: &str) -> Result<Answer, Error> {
     let Port { options, address, .. } = port;
     let failed = |error: io::Error| match error.kind() {
         // The reply is not valid HTTP. Probe what the port speaks, to give a useful error.
-        ErrorKind::InvalidData => {
-            Error::Protocol(match options.tls.is_none().then(|| Protocol::at(options, address)) {
-                Some(Protocol::Http) => format!("{address}: {error}"),
-                Some(Protocol::Tls) => format!("{address} {WANTS_TLS}: give --trust-store"),
-                Some(Protocol::Unknown) | None => format!("{address} is not an admin port"),
-            })
-        }
-        _ => Error::Unreachable(format!("{address} does not answer: {}", dial::explain(&error))),
+        ErrorKind::InvalidData => match options.tls.is_none().then(|| Protocol::at(options, address)) {
+            Some(Protocol::Http) => Error::Protocol(format!("{address}: {error}")),
+            Some(Protocol::Tls) => Error::WantsTls(address.clone()),
+            Some(Protocol::Unknown) | None => Error::Protocol(format!("{address} is not an admin port")),
+        },
+        _ => no_answer(address, &error),
     };
     let mut transfer = Transfer::begin(credentials, options, address, (method, target), 0, options.connect_timeout)?;
     transfer.link.deadline = Some(Instant::now() + options.connect_timeout);
@@ -135,19 +126,17 @@ fn exchange(port: &Port, credentials: Credentials, method: &str, target: &str) -
     let body: Value = serde_json::from_str(&String::from_utf8_lossy(&body)).unwrap_or_default();
     let (code, why) = match body["error"].as_str().or(body["reason"].as_str()) {
         _ if (200..300).contains(&status) && !body.is_null() => return Ok(Ok(body)),
-        Some(why) => match head.code(why) {
-            Code::NoSuchRoute => (Code::NoSuchRoute, format!("{address}: {why} {LACKS_ROUTE}")),
-            code => (code, format!("{address}: {why}")),
-        },
+        Some(why) => (head.code(why), format!("{address}: {why}")),
         // The response has no error message. A timeout, an overload, a server error or truncated JSON does not show
         // that the path is missing. Anything else, such as an HTML page with status 404, is taken to mean that.
         None if matches!(status, 408 | 429 | 500..) => {
             (Code::Other, format!("{address} answers {target} with status {status}"))
         }
         None if status == 200 && is_json => (Code::Other, format!("the answer of {address} to {target} is incomplete")),
-        None => {
-            (Code::NoSuchRoute, format!("{address} does not serve {target} (status {status:03}); {NEEDS_RINGKEEPER}"))
-        }
+        None => (
+            Code::NoSuchRoute,
+            format!("{address} does not serve {target} (status {status:03}); this needs a ringkeeper server"),
+        ),
     };
     let error = if matches!(status, 401 | 403) { Error::Login(why) } else { Error::Protocol(why) };
     Ok(Err(Coded { code, error }))
@@ -161,6 +150,10 @@ mod tests {
     use super::*;
 
     fn answered_with(response: &str) -> Result<Value, Error> {
+        coded_answer(response).map_err(|it| it.error)
+    }
+
+    fn coded_answer(response: &str) -> Answer {
         let (listener, response) = (TcpListener::bind("127.0.0.1:0").unwrap(), response.to_owned());
         let address = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || {
@@ -168,7 +161,7 @@ mod tests {
             BufReader::new(&socket).lines().find(|line| line.as_ref().unwrap().is_empty());
             socket.write_all(response.as_bytes())
         });
-        request(&Options::new(&address).unwrap(), &address, "GET", "/")
+        request_as(Sender::Anonymous, &Options::new(&address).unwrap(), &address, "GET", "/")
     }
 
     #[test]
@@ -186,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_broken_answer_does_not_say_that_the_route_is_missing() {
-        let is_missing = |response: &str| answered_with(response).unwrap_err().to_string().ends_with(NEEDS_RINGKEEPER);
+        let is_missing = |response: &str| coded_answer(response).unwrap_err().code == Code::NoSuchRoute;
         assert!(is_missing("HTTP/1.1 404\r\n\r\n<html>"));
         for status in [408, 429, 502, 503] {
             assert!(!is_missing(&format!("HTTP/1.1 {status}\r\n\r\n")), "{status}");

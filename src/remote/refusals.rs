@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringkeeper_wire::base::path;
 use serde::{Deserialize, Serialize};
 
-use crate::http::lacks_route;
+use crate::codes::{Code, Coded};
 
 const SIBLINGS_SHOWN_MAX: usize = 8;
 
@@ -140,7 +140,9 @@ pub struct MemberState {
 
 impl EnsembleTable {
     /// Takes each member's id, and its table or the reason why it could not be asked.
-    pub fn of(answers: impl IntoIterator<Item = (Option<String>, Result<MemberTable, String>)>) -> EnsembleTable {
+    pub fn of(
+        answers: impl IntoIterator<Item = (Option<String>, Result<MemberTable, Coded<String>>)>,
+    ) -> EnsembleTable {
         let mut all = EnsembleTable::default();
         for (member, answer) in answers {
             let problem = match &answer {
@@ -150,8 +152,8 @@ impl EnsembleTable {
                     .or(table.candidate.as_ref())
                     .is_none()
                     .then(|| "has no access rules, so it enforces nothing".to_owned()),
-                Err(why) if lacks_route(why) => Some(NO_ROUTE.to_owned()),
-                Err(why) => Some(format!("could not be asked: {why}")),
+                Err(Coded { code: Code::NoSuchRoute, .. }) => Some(NO_ROUTE.to_owned()),
+                Err(Coded { error, .. }) => Some(format!("could not be asked: {error}")),
             };
             let table = answer.unwrap_or_default();
             let MemberTable { mode, fingerprint, candidate, since, .. } = table;

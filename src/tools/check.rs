@@ -283,7 +283,8 @@ pub fn run(args: &CheckArgs, request: &Request, topology: &Topology) -> u8 {
         return code;
     }
     if !args.principal.is_empty() {
-        remarks.iter().filter(|it| it.starts_with("Warning")).for_each(|warning| errln!("{warning}"));
+        let warnings = config.warnings.iter().filter(|it| matches!(it.level, NoticeLevel::Warning));
+        warnings.for_each(|warning| errln!("Warning: {warning}"));
         if let Err(why) = kerberos_result.and_then(|()| kerberos::print_names(&config, &args.principal)) {
             return CommandError::new("RK1204", why).with_exit_code(2).report(Form::Text);
         }

@@ -29,6 +29,8 @@ pub struct CommandError {
     /// Lines after the code. They end with a command, which the user must be able to copy.
     next_steps: Vec<String>,
     exit_code: u8,
+    /// A retry can succeed only after a change of the login, a certificate or the TLS settings.
+    is_about_credentials: bool,
 }
 
 /// How an error is printed.
@@ -50,13 +52,19 @@ impl CommandError {
 
     /// An exit code without a message: from a child program, from a signal, or for a negative result such as no match.
     pub const fn silent(exit_code: u8) -> CommandError {
-        CommandError { code: None, message: None, hints: Vec::new(), next_steps: Vec::new(), exit_code }
+        CommandError {
+            code: None,
+            message: None,
+            hints: Vec::new(),
+            next_steps: Vec::new(),
+            exit_code,
+            is_about_credentials: false,
+        }
     }
 
-    /// An error in the words of a server, or of the code that opens its data.
+    /// An error in the words of another process: the body of an HTTP answer, or the output of `check-config`.
     ///
-    /// The HTTP answers of every release, and released types such as `ServeError::Boot`, have only one string. Its
-    /// code, if it has one, is at the end. No other text may be searched for a code.
+    /// Such a text ends with its code, if it has one. No other text may be searched for a code.
     pub fn from_server(text: impl Display) -> CommandError {
         let text = text.to_string();
         let is_code = |it: &str| it.strip_prefix("RK").is_some_and(|it| it.len() == 4 && it.parse::<u16>().is_ok());
@@ -68,7 +76,8 @@ impl CommandError {
 
     /// Several errors as one, which has the code of the last. `None` if there is no error.
     pub fn join(mut errors: Vec<CommandError>, separator: &str) -> Option<CommandError> {
-        let last = errors.pop()?;
+        let is_about_credentials = errors.iter().any(|it| it.is_about_credentials);
+        let last = errors.pop()?.about_credentials(is_about_credentials);
         Some(last.after(String::from_iter(errors.iter().map(|it| it.line() + separator))))
     }
 
@@ -83,6 +92,14 @@ impl CommandError {
 
     pub fn with_exit_code(self, exit_code: u8) -> CommandError {
         CommandError { exit_code, ..self }
+    }
+
+    pub(crate) fn about_credentials(self, is_about_credentials: bool) -> CommandError {
+        CommandError { is_about_credentials, ..self }
+    }
+
+    pub(crate) fn is_about_credentials(&self) -> bool {
+        self.is_about_credentials
     }
 
     /// Puts `text` in front of the message.
@@ -183,6 +200,12 @@ impl From<ConvertError> for CommandError {
 impl From<ServeError> for CommandError {
     fn from(error: ServeError) -> CommandError {
         CommandError::from_server(&error).or_code(error.code()).with_exit_code(error.exit_code())
+    }
+}
+
+impl From<ringkeeper_history::Error> for CommandError {
+    fn from(error: ringkeeper_history::Error) -> CommandError {
+        CommandError::new(error.code(), &error)
     }
 }
 

@@ -14,12 +14,6 @@ pub const NOT_RESTORED_WITHOUT_CALLER: &str = "Nothing was changed, except that 
                                                expired: the caller has closed its side of the connection. Repeat the \
                                                restore, and keep the connection open";
 
-// Written by the client library, whose public `Error` and `Stream` types give a cause only as a string.
-pub const ACCESS_DENIED: &str = "access denied";
-pub const NEEDS_RINGKEEPER: &str = "this needs a ringkeeper server";
-pub const TLS_FAILED: &str = "TLS with";
-pub const WANTS_TLS: &str = "wants TLS";
-
 // The public types `Malformed` and `SnapshotError` give a cause only as a string.
 pub const FIELD_TOO_LONG: &str = "a field is longer than jute.maxbuffer can allow on this link";
 

@@ -13,7 +13,7 @@ use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 
 use super::link::{Link, Upload, WakeFlag, io_error};
-use super::{Credentials, Otherwise, Port, Sender, authorization_value, with_port};
+use super::{Credentials, Otherwise, Port, Sender, authorization_value, no_answer, with_port};
 use crate::codes::{self, Code};
 use ringkeeper_client::{Error, Options, dial};
 
@@ -98,7 +98,7 @@ impl Transfer {
             body.len() as u64,
             options.connect_timeout,
         )?;
-        let failed = |error| Error::Unreachable(format!("{address} does not answer: {}", dial::explain(&error)));
+        let failed = |error| no_answer(address, &error);
         let mut head = transfer.head().map_err(failed)?;
         if head.status == 100 {
             head = transfer.write_all(body.as_bytes()).and_then(|()| transfer.head()).map_err(failed)?;
@@ -138,7 +138,7 @@ impl Transfer {
             hyper::ext::on_informational(&mut request, move |_| got_100_continue.wake_by_ref());
         }
         let (link, mut sender) =
-            Link::open(stream, idle_timeout).map_err(|why| Error::Unreachable(format!("{address}: {why}")))?;
+            Link::open(stream, idle_timeout).map_err(|why| Error::unreachable(format!("{address}: {why}")))?;
         let answer = Box::pin(sender.send_request(request));
         Ok(Transfer { link, upload, got_100_continue, answer: Some(answer), body: None, chunk: Bytes::new() })
     }

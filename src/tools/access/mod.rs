@@ -11,6 +11,7 @@ mod suggest;
 use refusals::{RefusalsArgs, refusals};
 use ringkeeper_client::Options;
 use ringkeeper_client::at_once;
+use ringkeeper_remote::codes::Coded;
 use ringkeeper_remote::{ConnectArgs, http};
 use serde::de::DeserializeOwned;
 use suggest::{SuggestArgs, suggest};
@@ -57,7 +58,7 @@ struct Members {
 }
 
 /// Each member's id, and its answer or the reason why it could not be asked. A standalone server has no id.
-type Answers<T> = Vec<(Option<String>, Result<T, String>)>;
+type Answers<T> = Vec<(Option<String>, Result<T, Coded<String>>)>;
 
 impl Members {
     /// Fails only if the options are wrong.
@@ -73,7 +74,7 @@ impl Members {
 fn ask_all<T: DeserializeOwned + Send>(options: &Options, ports: &AdminPorts, route: &str) -> Answers<T> {
     let (first, identity) = match ports.probe_best(options) {
         Ok(found) => found,
-        Err(why) => return vec![(None, Err(format!("{why}. {}", crate::OPEN_ADMIN_PORT)))],
+        Err(why) => return vec![(None, Err(format!("{why}. {}", crate::OPEN_ADMIN_PORT).into()))],
     };
     // A standalone server has no member list, and its id is `None`.
     let mut ids = Vec::from_iter(identity.list.iter().flat_map(|list| list.members.keys().copied().map(Some)));
@@ -83,15 +84,16 @@ fn ask_all<T: DeserializeOwned + Send>(options: &Options, ports: &AdminPorts, ro
     let mut found = ports.identify_others(options, &first, identity.clone());
     found.push((first, identity));
     at_once(&ids, |id| {
-        let admin = found.iter().find(|(_, identity)| identity.id == *id).ok_or_else(|| NOT_FOUND.to_owned());
+        let admin =
+            found.iter().find(|(_, identity)| identity.id == *id).ok_or_else(|| Coded::from(NOT_FOUND.to_owned()));
         (id.map(|id| id.to_string()), admin.and_then(|(admin, _)| ask_one(options, admin, route)))
     })
 }
 
-fn ask_one<T: DeserializeOwned>(options: &Options, admin: &AdminAddress, route: &str) -> Result<T, String> {
-    let answer = http::request_logged_in(options, &admin.to_string(), "GET", route);
-    serde_json::from_value(answer.map_err(|error| error.to_string())?)
-        .map_err(|error| format!("the answer of {admin} is not understood: {error}"))
+fn ask_one<T: DeserializeOwned>(options: &Options, admin: &AdminAddress, route: &str) -> Result<T, Coded<String>> {
+    let answer = http::request_with_code(options, &admin.to_string(), "GET", route);
+    serde_json::from_value(answer.map_err(|it| it.map(|error| error.to_string()))?)
+        .map_err(|error| format!("the answer of {admin} is not understood: {error}").into())
 }
 
 fn member_name(id: Option<&str>) -> String {

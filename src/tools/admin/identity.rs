@@ -117,13 +117,12 @@ pub(crate) fn missing_writes(answer: &Value) -> Option<MissingWrites> {
 
 impl Identity {
     /// Probes the port with `GET /member`, or with ZooKeeper's AdminServer commands if it does not have that path.
-    pub(crate) fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, String> {
+    pub(crate) fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, Error> {
         let route = || match ask::get(Sender::Anonymous, options, admin, "/member")? {
             answer if answer["ready"].is_boolean() => Ok(Identity::of(&answer, options.tls.is_some())),
             _ => Err(Error::Protocol(format!("{admin} does not serve /member"))),
         };
-        let identity = route_or_commands(route, || Identity::by_commands(options, admin));
-        let mut identity = identity.map_err(|error| error.to_string())?;
+        let mut identity = route_or_commands(route, || Identity::by_commands(options, admin))?;
         if identity.claims_ports_of_another_user(&admin.at) {
             // Without these fields, the port matches no server, so only --admin can select it.
             identity =

@@ -79,16 +79,18 @@ impl AdminPorts {
 
     /// Identifies the server at `address`. Fails if it does not answer, or if a guessed port does not show that it
     /// belongs to a server in `--server`.
-    pub(crate) fn probe(&self, options: &Options, address: &AdminAddress) -> Result<Identity, String> {
+    pub(crate) fn probe(&self, options: &Options, address: &AdminAddress) -> Result<Identity, Error> {
         let identity = Identity::ask(&probe_options(options), address)?;
         match &identity.client_ports[..] {
             ports if !self.is_guess || options.servers.iter().any(|it| ports.contains(&it.port)) => Ok(identity),
-            [port, ..] => Err(format!(
+            [port, ..] => Err(Error::Protocol(format!(
                 "{address} belongs to the server with the client port {port}, which --server does not name"
-            )),
+            ))),
             // Apache ZooKeeper reports no client port while it has no leader, and never a TLS port.
             [] if options.login.is_none() => Ok(identity),
-            [] => Err(format!("{address} does not show that it belongs to a server in --server, so it gets no login")),
+            [] => Err(Error::Protocol(format!(
+                "{address} does not show that it belongs to a server in --server, so it gets no login"
+            ))),
         }
     }
 
@@ -122,7 +124,7 @@ impl AdminPorts {
                     return Ok((address.clone(), identity));
                 }
                 Ok(identity) => others.push((address.clone(), identity)),
-                Err(why) => errors.push(why),
+                Err(why) => errors.push(why.to_string()),
             }
         }
         others.into_iter().min_by_key(|(_, identity)| !identity.is_list_current).ok_or_else(|| errors.join("; "))

@@ -20,7 +20,7 @@ const RETRY: Duration = Duration::from_millis(50);
 /// Such a member also has every transaction that was committed before the session was created.
 pub(crate) fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Result<Provenance, String> {
     let (status, options) = (client.status(), &probe_options(client.options()));
-    let (identity, began) = (Identity::ask(options, admin)?, Instant::now());
+    let (identity, began) = (Identity::ask(options, admin).map_err(|error| error.to_string())?, Instant::now());
     let server = status.server.as_ref().unwrap_or(&options.servers[0]);
     let ask = || http::request(options, &admin.to_string(), "GET", &format!("/member?session={}", status.session));
     // The member may not have received the new session yet, so retry after `false`. The loop also ends if the member
@@ -58,7 +58,12 @@ pub(crate) fn check_without_session(options: &Options, admin: &AdminAddress) -> 
     let options = &Options { chroot: String::new(), ..probe_options(options) };
     match Client::connect_in_order(options) {
         Ok(client) => check_same_ensemble(&client, admin),
-        Err(why) => check_address(options, admin, Identity::ask(options, admin)?, &why.to_string()),
+        Err(why) => check_address(
+            options,
+            admin,
+            Identity::ask(options, admin).map_err(|error| error.to_string())?,
+            &why.to_string(),
+        ),
     }
 }
 

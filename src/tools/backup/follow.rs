@@ -12,19 +12,17 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_remote::codes::Code;
 use ringkeeper_remote::http::{Otherwise, Sender, Transfer};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_sys::durable;
 use ringkeeper_wire::base::{WallMs, Zxid};
 use ringkeeper_wire::codec::Reader;
-use ringkeeper_wire::phrases::{ACCESS_DENIED, TLS_FAILED, WANTS_TLS};
 
 use super::contents::Contents;
 use super::directory::{Part, list_parts};
 use super::log::{Frame, LogError, LogHeader, entries};
-use super::members::{Member, MemberStates, Members, Product};
+use super::members::{Member, MemberStates, Members, Product, unanswered, unsent};
 use super::save::{self, Fault, Output};
 use super::{is_stdio, print_stderr, with_path};
 use crate::error::{CommandError, Explain, Outcome};
@@ -39,9 +37,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 ///   long before it accepts a gap.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBLEM_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// Texts that identify TLS and login errors, because the client's errors carry only a string.
-/// Retrying helps only while a certificate or password is being replaced, so the command gives up after `REFUSED_MAX`.
-const TLS_AND_LOGIN_ERRORS: [&str; 4] = [TLS_FAILED, WANTS_TLS, CERTIFICATE, ACCESS_DENIED];
+/// After a TLS or login error, a retry helps only while a certificate or password is being replaced. So the command
+/// gives up after this long.
 const REFUSED_MAX: Duration = Duration::from_secs(30);
 /// The log of a small tree grows to this length before the next snapshot.
 const LOG_BYTES: u64 = 64 << 20;
@@ -104,11 +101,11 @@ struct ContinuousBackup<'a> {
 /// Why following a member has ended.
 enum Stop {
     /// The member failed. Another member or a later attempt may succeed.
-    Member(String),
+    Member(CommandError),
     /// As `Member`, but the member has answered with an error.
-    Refused(String, Code),
+    Refused(CommandError, Code),
     /// The member's journal does not continue from the end of the backup.
-    Gap(String),
+    Gap(CommandError),
     /// The ensemble's data has diverged from the backup.
     Diverged(String),
     Fatal(CommandError),
@@ -310,25 +307,25 @@ impl<'a> ContinuousBackup<'a> {
                 Stop::Fatal(why) => return Err(why),
                 Stop::Diverged(why) => return self.leave_gap(&format!("{member}: {why}")),
                 Stop::Member(why) | Stop::Refused(why, _) | Stop::Gap(why) if !nothing_saved => {
-                    return self.back_off(CommandError::from_server(why).about(member));
+                    return self.back_off(why.about(member));
                 }
-                Stop::Member(why) => errors.push(format!("{member}: {why}")),
+                Stop::Member(why) => errors.push(why.about(member)),
                 Stop::Refused(why, code) => {
                     codes.push(code);
-                    errors.push(format!("{member}: {why}"));
+                    errors.push(why.about(member));
                 }
                 Stop::Gap(why) => {
                     // Believe the leader at once. Another member may only be lagging.
                     is_gap |= member.is_leader()
                         || self.problem_times.is_some_and(|(since, _)| since.elapsed() > STALL_TIMEOUT);
-                    errors.push(format!("{member}: {why}"));
+                    errors.push(why.about(member));
                 }
             }
         }
-        match is_gap {
-            true => self.leave_gap(&errors.join("; ")),
-            false if sources.is_empty() => self.back_off(states.not_found_error("member that can send transactions")),
-            false => self.back_off_after_refusals(CommandError::from_server(errors.join("; ")), &codes),
+        match CommandError::join(errors, "; ") {
+            Some(why) if is_gap => self.leave_gap(&why.line()),
+            Some(why) => self.back_off_after_refusals(why, &codes),
+            None => self.back_off(states.not_found_error("member that can send transactions")),
         }
     }
 
@@ -354,8 +351,7 @@ impl<'a> ContinuousBackup<'a> {
         }
         let now = Instant::now();
         let (since, mut logged_at) = self.problem_times.unwrap_or((now, now));
-        let is_refused = codes.contains(&Code::SwitchedOff)
-            || TLS_AND_LOGIN_ERRORS.iter().any(|words| why.sentence().contains(words));
+        let is_refused = codes.contains(&Code::SwitchedOff) || why.is_about_credentials();
         // Keep the start of a series of refusals. Any success clears `problem_times`, and so ends the series.
         self.refused_since = is_refused.then(|| self.problem_times.and(self.refused_since).unwrap_or(now));
         if since.elapsed() >= self.limits.give_up || self.refused_since.is_some_and(|it| it.elapsed() >= REFUSED_MAX) {
@@ -393,7 +389,7 @@ impl<'a> ContinuousBackup<'a> {
                 }
                 (progress_at, self.problem_times) = (Instant::now(), None);
             } else if progress_at.elapsed() > STALL_TIMEOUT {
-                return Stop::Member("it has not written the committed transactions to its disk".to_owned());
+                return Stop::Member("it has not written the committed transactions to its disk".into());
             }
             if bytes < FULL_ANSWER_BYTES {
                 std::thread::sleep(POLL_INTERVAL);
@@ -419,25 +415,26 @@ impl<'a> ContinuousBackup<'a> {
 
     fn fetch(&self, member: &Member, query: &str) -> Result<Answer, Stop> {
         let (options, target) = (&self.members.options, format!("/backup/transactions?{query}"));
-        let failed = |why: io::Error| Stop::Member(why.to_string());
+        let failed = |error| Stop::Member(unanswered(error));
         let transfer =
             Transfer::get(Sender::User(Otherwise::Warn), options, &member.address, &target, options.connect_timeout);
-        let mut transfer = transfer.map_err(|why| Stop::Member(why.to_string()))?;
+        let mut transfer = transfer.map_err(|error| Stop::Member(unsent(error)))?;
         let head = transfer.head().map_err(failed)?;
         let number = |name| head.header(name).and_then(|value| value.parse::<i64>().ok());
         let length = match (head.status, number("content-length").and_then(|it| u64::try_from(it).ok())) {
             (200, Some(length)) if length <= ANSWER_BYTES_MAX => length,
             // 409: the member has not reached that zxid. 410: it cannot continue from that zxid.
-            (409 | 410, _) => return Err(Stop::Gap(transfer.refusal(&head))),
+            (409 | 410, _) => return Err(Stop::Gap(CommandError::from_server(transfer.refusal(&head)))),
             _ => {
                 let why = transfer.refusal(&head);
                 let code = head.code(&why);
+                let why = CommandError::from_server(why).about_credentials(matches!(head.status, 401 | 403));
                 return Err(Stop::Refused(why, code));
             }
         };
         let mut records = Vec::new();
         if (transfer.take(length).read_to_end(&mut records).map_err(failed)? as u64) < length {
-            return Err(Stop::Member("the connection ended in the middle of an answer".to_owned()));
+            return Err(Stop::Member("the connection ended in the middle of an answer".into()));
         }
         Ok(Answer {
             records,
@@ -457,7 +454,7 @@ impl<'a> ContinuousBackup<'a> {
         let path = Part { directory: self.directory, number: self.number }.log();
         let reported = Provenance { identity, ..member.ensemble() };
         if reported.differs_from(&self.ensemble) {
-            return Err(Stop::Member(format!("it now belongs to {reported}")));
+            return Err(Stop::Member(format!("it now belongs to {reported}").into()));
         }
         let open = self.open.as_mut().expect("a part is open");
         let mut previous_zxid = open.contents.zxid;

@@ -4,11 +4,10 @@
 //! members. Apache ZooKeeper does not.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
-use ringkeeper_client::at_once;
-use ringkeeper_client::{Error, Options, parse_address};
+use ringkeeper_client::{Cause, Error, Options, at_once, parse_address};
 use ringkeeper_remote::{ConnectArgs, http};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::{WallMs, Zxid};
@@ -163,12 +162,27 @@ struct Fault {
     why: String,
     /// No admin port has answered at the address.
     is_unreachable: bool,
+    is_about_credentials: bool,
 }
 
 impl Fault {
     fn of(error: &Error, why: String) -> Fault {
-        Fault { why, is_unreachable: matches!(error, Error::Unreachable(_)) }
+        Fault {
+            why,
+            is_unreachable: matches!(error, Error::Unreachable(_)),
+            is_about_credentials: error.is_about_credentials(),
+        }
     }
+}
+
+/// The error of a request that could not be sent.
+pub(super) fn unsent(error: Error) -> CommandError {
+    CommandError::from(error.to_string()).about_credentials(error.is_about_credentials())
+}
+
+/// The error of a request whose answer did not arrive. With TLS 1.3, a rejected certificate shows only here.
+pub(super) fn unanswered(error: io::Error) -> CommandError {
+    CommandError::from(error.to_string()).about_credentials(Cause::of(&error) == Cause::TlsRejected)
 }
 
 impl MemberStates {
@@ -182,6 +196,7 @@ impl MemberStates {
         let advice = if may_be_closed { format!(". {}", crate::OPEN_ADMIN_PORT) } else { String::new() };
         let reasons: Vec<String> = states.chain(self.errors.iter().map(|it| it.why.clone())).collect();
         CommandError::new("RK7013", format!("found no {wanted}: {}{advice}", reasons.join("; ")))
+            .about_credentials(self.errors.iter().any(|it| it.is_about_credentials))
     }
 }
 
@@ -320,9 +335,9 @@ impl Members {
     fn ask_given(&self, address: &AdminAddress) -> Result<Member, Fault> {
         // A guessed port may belong to another program. Identify it without a login before sending the password.
         if self.ports.is_guess {
-            self.ports.probe(&self.options, address).map_err(|why| Fault {
-                why: format!("{why} (name the admin port with --admin)"),
+            self.ports.probe(&self.options, address).map_err(|error| Fault {
                 is_unreachable: true,
+                ..Fault::of(&error, format!("{error} (name the admin port with --admin)"))
             })?;
         }
         let member = self.ask(&address.to_string()).map_err(|error| match error {
@@ -338,12 +353,17 @@ impl Members {
         let unknown = || Fault {
             why: format!("the admin port of member {id} is not known (add it to --admin)"),
             is_unreachable: false,
+            is_about_credentials: false,
         };
         // The reporting member may have guessed the port, so it gets the login only if it is that member's.
         if self.options.login.is_some() {
-            let identity = AdminAddress::parse(address).and_then(|it| Identity::ask(&self.options, &it));
-            let identity =
-                identity.map_err(|why| Fault { why: format!("member {id}: {why}"), is_unreachable: true })?;
+            let identity = AdminAddress::parse(address)
+                .map_err(Error::unreachable)
+                .and_then(|it| Identity::ask(&self.options, &it));
+            let identity = identity.map_err(|error| Fault {
+                is_unreachable: true,
+                ..Fault::of(&error, format!("member {id}: {error}"))
+            })?;
             if identity.id.is_none_or(|it| it.0 != id) {
                 return Err(unknown());
             }

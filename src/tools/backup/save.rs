@@ -17,7 +17,7 @@ use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_wire::base::{WallMs, Zxid};
 
 use super::follow::{self, FollowArgs};
-use super::members::{Member, MemberArgs, Members};
+use super::members::{Member, MemberArgs, Members, unanswered, unsent};
 use super::progress::Meter;
 use super::succession::Succession;
 use super::{is_stdio, print_stderr, print_stdout, rotation, with_path};
@@ -140,8 +140,8 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    fn source(why: impl ToString) -> Fault {
-        Fault::Source(why.to_string().into(), Vec::new())
+    fn source(why: impl Into<CommandError>) -> Fault {
+        Fault::Source(why.into(), Vec::new())
     }
 
     fn explain(self, path: &Path, kept_notice: &str) -> CommandError {
@@ -260,9 +260,9 @@ pub(super) fn download_from_any(
 fn download(options: &Options, idle_timeout: Duration, member: &Member, output: &mut Output) -> Result<Saved, Fault> {
     let target = format!("{}/snapshot?streaming=true&onDisk=false", member.facts.commands);
     let mut transfer = Transfer::get(Sender::User(Otherwise::Warn), options, &member.address, &target, idle_timeout)
-        .map_err(Fault::source)?;
+        .map_err(|error| Fault::source(unsent(error)))?;
     let head = with_progress(&format!("{member} is taking a snapshot"), || transfer.head());
-    let (head, time) = (head.map_err(Fault::source)?, member.time());
+    let (head, time) = (head.map_err(|error| Fault::source(unanswered(error)))?, member.time());
     let total = head.header("snapshot_size").and_then(|bytes| bytes.parse::<u64>().ok());
     let (200, Some(total)) = (head.status, total) else {
         let why = transfer.refusal(&head);
@@ -272,7 +272,8 @@ fn download(options: &Options, idle_timeout: Duration, member: &Member, output: 
             _ if code == Code::UnknownCommand => " (it needs ZooKeeper 3.9 or ringkeeper)",
             _ => "",
         };
-        return Err(Fault::Source(format!("{why}{hint}").into(), vec![code]));
+        let why = CommandError::from(format!("{why}{hint}")).about_credentials(matches!(head.status, 401 | 403));
+        return Err(Fault::Source(why, vec![code]));
     };
     let meter = Meter::new("saving".to_owned(), Some(total));
     let mut copy = Tee { transfer: transfer.take(total), output, meter, output_error: None, has_ended: false };

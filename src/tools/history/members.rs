@@ -97,7 +97,7 @@ impl Members {
     ) -> Answer<T> {
         let unproven = |why: String| unchanged("RK8020", why);
         if let Some(client) = &self.writer {
-            Identity::ask(&self.options, admin).map_err(|why| no_admin_port(&why))?;
+            Identity::ask(&self.options, admin).map_err(|why| no_admin_port(&why.to_string()))?;
             let _ = self.ensemble.set(check_same_ensemble(client, admin).map_err(unproven)?);
         }
         let mut answer: T = request::get(&self.options, admin, route, query, on_record)?;

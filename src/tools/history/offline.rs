@@ -58,7 +58,7 @@ fn run_query<T>(
     layout::refuse_inner_folder(&data_dir, "dataDir")?;
     let (dirs, files) = (DataDirs::new(&data_dir, &log_dir), HistoryFiles::new(&data_dir, &log_dir));
     // `reach` describes the journal on disk: its identity, first segment (`floor`) and last zxid (`through`).
-    let found = (&files as &dyn Files).reach().map_err(CommandError::from_server)?;
+    let found = (&files as &dyn Files).reach()?;
     let Some(mut reach) = found.filter(|_| layout::Contents::of(dirs.journal_folder()).journal) else {
         return Err(unreadable(&why_no_history(&data_dir)));
     };
@@ -75,10 +75,10 @@ fn run_query<T>(
         Ok(answer) => Ok((answer, warning)),
         Err(error @ (Error::Off | Error::TooOld { why: Start::Age | Start::Bytes, .. })) => {
             let config = config_or_dir.display();
-            Err(CommandError::from_server(error)
+            Err(CommandError::from(error)
                 .after(format!("name the data directory itself to read all that it has; with {config}, ")))
         }
-        Err(error) => Err(CommandError::from_server(error)),
+        Err(error) => Err(error.into()),
     }
 }
 

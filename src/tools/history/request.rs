@@ -41,16 +41,16 @@ pub(super) fn get<T: DeserializeOwned>(
     };
     let failed = |error| match error {
         Error::Login(why) => Kind::Denied.because(why),
-        Error::Unreachable(why) => no_admin_port(&why),
-        Error::Protocol(why) if http::lacks_route(&why) => no_history(),
+        Error::Unreachable(why) => no_admin_port(&why.to_string()),
         error => unreadable(CommandError::from_server(error)),
     };
     let (address, interrupted) =
         (admin.to_string(), |why: io::Error| Kind::Connection.because(format!("{admin}: {why}")).with_code("RK8020"));
     // A quick request first detects a port that hangs or is not HTTP, without waiting for the long timeout.
-    match http::request(options, &address, "GET", "/livez") {
-        Ok(_) | Err(Error::Login(_)) => {}
-        Err(error) => return Err(failed(error).into()),
+    match http::request_as(Sender::Anonymous, options, &address, "GET", "/livez") {
+        Ok(_) | Err(Coded { error: Error::Login(_), .. }) => {}
+        Err(Coded { code: Code::NoSuchRoute, .. }) => return Err(no_history().into()),
+        Err(Coded { error, .. }) => return Err(failed(error).into()),
     }
     let sender = Sender::User(Otherwise::Fail);
     let mut transfer = Transfer::get(sender, options, &address, &target, IDLE_TIMEOUT).map_err(failed)?;

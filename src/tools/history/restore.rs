@@ -67,7 +67,7 @@ fn check_ensemble(
     is_server_named: bool,
 ) -> Outcome<Option<Provenance>> {
     let serving = ports.choose(options).and_then(|admin| {
-        match Identity::ask(&probe_options(options), &admin)?.not_ready_reason {
+        match Identity::ask(&probe_options(options), &admin).map_err(|error| error.to_string())?.not_ready_reason {
             Some(why) => Err(format!("the member at {admin} does not serve: {why}")),
             None => Ok(admin),
         }

@@ -37,7 +37,7 @@ impl Kind {
             Error::Refused(BadVersion) => Kind::Conflict,
             Error::Refused(NoAuth | AuthFailed | SessionClosedRequireAuth) | Error::Login(_) => Kind::Denied,
             Error::Unreachable(_) | Error::ConnectionLoss | Error::Expired => Kind::Connection,
-            Error::Refused(_) | Error::Protocol(_) => Kind::Other,
+            Error::Refused(_) | Error::Protocol(_) | Error::WantsTls(_) => Kind::Other,
         }
     }
 
@@ -63,7 +63,11 @@ impl CommandError {
 
 impl From<Error> for CommandError {
     fn from(error: Error) -> CommandError {
-        Kind::of(&error).because(CommandError::from_server(&error))
+        Kind::of(&error).because(match error {
+            // These two may quote the body of an HTTP answer.
+            Error::Login(_) | Error::Protocol(_) => CommandError::from_server(error),
+            _ => error.to_string().into(),
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use ringkeeper_client::Answer;
-use ringkeeper_client::{Client, Error, Options, field, why_no_answer};
+use ringkeeper_client::{Cause, Client, Error, Options, field, why_no_answer};
 use ringkeeper_remote::http;
 use ringkeeper_remote::http::Sender;
 use ringkeeper_wire::base::{ErrorCode, PeerAddress};
@@ -29,7 +29,7 @@ pub(super) fn with_hard_timeout<T: Send + 'static>(
     std::thread::Builder::new()
         .spawn(move || drop(sender.send(ask(&own, &own.servers[0]))))
         .map_err(|error| Error::Protocol(format!("cannot start a thread to query {server}: {error}")))?;
-    let late = |_| Err(Error::Unreachable(format!("{server} does not answer: timed out")));
+    let late = |_| Err(Error::unreachable(format!("{server} does not answer: timed out")));
     receiver.recv_timeout(options.connect_timeout + GRACE).unwrap_or_else(late)
 }
 
@@ -43,25 +43,28 @@ pub(crate) struct Srvr {
     pub answer: Answer,
     /// Empty if no server has answered.
     pub text: String,
+    /// The server runs, but one side has rejected the other's certificate or TLS settings.
+    pub is_tls_rejected: bool,
 }
 
 impl Srvr {
     pub(crate) fn ask(options: &Options, server: &PeerAddress) -> Srvr {
         let response = with_hard_timeout(options, server, |options, server| {
             let response = ringkeeper_client::ask(options, server, "srvr");
-            why_no_answer(options, server, &response).map_or(response, |why| Err(Error::Unreachable(why)))
+            why_no_answer(options, server, &response).map_or(response, |why| Err(Error::unreachable(why)))
         });
         Srvr::of(server, response)
     }
 
     pub(crate) fn of(server: &PeerAddress, response: Result<String, Error>) -> Srvr {
         let answer = Answer::of(server, response.clone());
+        let is_tls_rejected = response.as_ref().is_err_and(|it| it.outage_cause() == Some(Cause::TlsRejected));
         let text = response.ok().filter(|text| answer == Answer::NotServing || field(text, "Mode").is_some());
-        Srvr { answer, text: text.unwrap_or_default() }
+        Srvr { answer, text: text.unwrap_or_default(), is_tls_rejected }
     }
 
     pub(crate) fn silent(why: String) -> Srvr {
-        Srvr { answer: Answer::Silent(why), text: String::new() }
+        Srvr { answer: Answer::Silent(why), text: String::new(), is_tls_rejected: false }
     }
 
     pub(crate) fn field(&self, name: &str) -> Option<&str> {

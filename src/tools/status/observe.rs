@@ -138,7 +138,7 @@ pub(super) fn observe(options: &Options, explicit_admins: &[AdminAddress]) -> Ob
     let admins = Vec::from_iter(BTreeSet::from_iter(admins.chain(guessed)));
     (discovery.seeds, discovery.admins) = in_parallel(
         || at_once(&addresses, |it| SeedServer::ask(options, it)),
-        || at_once(&admins, |it| (it.clone(), Identity::ask(options, it))),
+        || at_once(&admins, |it| (it.clone(), Identity::ask(options, it).map_err(|error| error.to_string()))),
     );
     // An HTTP server that receives `srvr` waits for the rest of the request, so it looks like a hung client port.
     for seed in &mut discovery.seeds {
@@ -242,7 +242,11 @@ impl Discovery<'_> {
         if let Some(reported) = members.find_map(|(_, identity)| identity.admin_ports.get(&member.id)) {
             address.at = reported.clone();
         }
-        let identity = self.admins.get(&address).cloned().unwrap_or_else(|| Identity::ask(self.options, &address))?;
+        let identity = self
+            .admins
+            .get(&address)
+            .cloned()
+            .unwrap_or_else(|| Identity::ask(self.options, &address).map_err(|error| error.to_string()))?;
         let is_only_one_there = list.members.values().filter(|it| it.addresses[0].host == address.at.host).count() == 1;
         // A server without a leader may report no id. Accept it if no other member is on that host.
         let belongs_to_member = identity.is_member(member) || is_only_one_there && identity.may_be_member(member);

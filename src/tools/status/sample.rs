@@ -101,7 +101,8 @@ fn why_silent(server: &Server) -> Option<String> {
 fn client_addresses(options: &Options, admins: &[AdminAddress]) -> Result<Vec<PeerAddress>, String> {
     let answers: Vec<_> = at_once(admins, |admin| {
         // Without the right kind of client port, any address will do: the admin port then supplies the member list.
-        let port = Identity::ask(options, admin)?.client_port.unwrap_or(admin.at.port);
+        let port =
+            Identity::ask(options, admin).map_err(|error| error.to_string())?.client_port.unwrap_or(admin.at.port);
         Ok::<_, String>(PeerAddress { port, ..admin.at.clone() })
     });
     match Vec::from_iter(answers.iter().flatten().cloned()) {
@@ -122,7 +123,7 @@ fn directories(options: &Options, admin: &Admin) -> Option<[String; 2]> {
 fn scrape(options: &Options, admin: &AdminAddress) -> Result<String, String> {
     let name = admin.to_string();
     let get = move |options: &Options, _: &PeerAddress| {
-        let failed = |error| Error::Unreachable(format!("{name} does not answer /metrics: {error}"));
+        let failed = |error| Error::unreachable(format!("{name} does not answer /metrics: {error}"));
         // Metrics need no login.
         let mut transfer = Transfer::get(Sender::Anonymous, options, &name, "/metrics", options.connect_timeout)?;
         let (status, mut text) = (transfer.head().map_err(failed)?.status, String::new());

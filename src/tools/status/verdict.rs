@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_client::Answer;
 use ringkeeper_client::Error;
 use ringkeeper_remote::roll::Roll;
@@ -379,7 +378,7 @@ fn report_out_of_sync(server: &Server, roll: Option<&Roll>, has_quorum: bool, fo
             ),
             "Name the client ports of all members in --server.",
         ),
-        Answer::Silent(why) if server.srvr.text.is_empty() && why.contains(CERTIFICATE) => (
+        Answer::Silent(why) if server.srvr.is_tls_rejected => (
             format!("is unreachable: {why}"),
             "The server is running. Correct its ssl.* key store and trust store, or those of this command. More: `ringkeeper help tls`",
         ),
@@ -447,7 +446,7 @@ fn check_without_member_list(observed: &Observed, found: &mut Findings) -> Headl
 fn check_sessions(observed: &Observed, found: &mut Findings) {
     for refusal in &observed.refusals {
         match refusal {
-            Error::Unreachable(why) => found.add(Level::Problem, None, why, "Read that server's log."),
+            Error::Unreachable(why) => found.add(Level::Problem, None, why.to_string(), "Read that server's log."),
             other => found.add(Level::Note, None, format!("no session could be used: {other}"), "Check the login."),
         }
     }

@@ -14,8 +14,8 @@ mod tests;
 mod uses;
 
 use ringkeeper_config::access::FILE_BYTES_MAX;
+use ringkeeper_remote::codes::{Code, Coded};
 use ringkeeper_remote::evidence::Evidence;
-use ringkeeper_remote::http::lacks_route;
 
 use super::{Answers, Members, fail, member_name, unwritten};
 use crate::error::Outcome;
@@ -54,8 +54,10 @@ fn combine(answers: Answers<Evidence>) -> Result<(Evidence, Vec<String>), String
     let (mut all, mut missing) = (None::<Evidence>, Vec::new());
     for (id, answer) in answers {
         let why = match (answer, &mut all) {
-            (Err(why), _) if lacks_route(&why) => "serves no records, so it probably runs Apache ZooKeeper".to_owned(),
-            (Err(why), _) => format!("could not be asked: {why}"),
+            (Err(Coded { code: Code::NoSuchRoute, .. }), _) => {
+                "serves no records, so it probably runs Apache ZooKeeper".to_owned()
+            }
+            (Err(Coded { error, .. }), _) => format!("could not be asked: {error}"),
             (Ok(Evidence { present: None, candidate: None, .. }), _) => {
                 "records nothing, because it has no ringkeeper.accessCandidateFile. See `ringkeeper help access`"
                     .to_owned()

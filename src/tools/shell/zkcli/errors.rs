@@ -62,7 +62,12 @@ pub(super) trait OrCliError<T> {
 impl<T> OrCliError<T> for Result<T, Error> {
     fn or_cli_error(self, path: &str) -> Outcome<T> {
         self.map_err(|error| {
-            if let Error::Unreachable(why) | Error::Login(why) | Error::Protocol(why) = &error {
+            let cause = match &error {
+                Error::Unreachable(outage) => Some(outage.to_string()),
+                Error::Login(why) | Error::Protocol(why) => Some(why.clone()),
+                _ => None,
+            };
+            if let Some(why) = cause {
                 // zkCli's message does not give the cause, which Apache's shell writes to its log. Print it on an extra
                 // line.
                 super::print::err(format!("ringkeeper: {why}"));
@@ -101,7 +106,7 @@ pub(super) fn handled_message(error: &Error, path: &str) -> Option<String> {
 pub(super) fn exception(error: &Error, path: &str) -> String {
     use ErrorCode::*;
     let name = match error {
-        Error::Unreachable(_) | Error::ConnectionLoss | Error::Protocol(_) => "ConnectionLoss",
+        Error::Unreachable(_) | Error::ConnectionLoss | Error::Protocol(_) | Error::WantsTls(_) => "ConnectionLoss",
         Error::Expired => "Session expired",
         Error::Login(_) => "AuthFailed",
         Error::Refused(InvalidAcl) => "InvalidACL",

@@ -20,7 +20,7 @@ fn ensemble(states: &str) -> Observed {
         let (zxid, trouble) =
             (100 - behind.parse::<i64>().unwrap(), if state.ends_with('!') { "Trouble: disk" } else { "" });
         let response = match mode {
-            "silent" | "unknown" => Err(Error::Unreachable("gone".into())),
+            "silent" | "unknown" => Err(Error::unreachable("gone")),
             "looking" => Ok("This ZooKeeper instance is not currently serving requests".to_owned()),
             _ => Ok(format!("Zookeeper version: 3.9.5-abc\nZxid: {zxid:#x}\nMode: {mode}\n{trouble}")),
         };
