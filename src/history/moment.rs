@@ -4,7 +4,9 @@ use std::fmt;
 
 use ringkeeper_wire::base::{WallMs, Zxid, duration};
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
+use time::parsing::Parsed;
 
 /// The state after the last transaction at or before this point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,10 +21,9 @@ impl Moment {
     /// Reads RFC 3339, what `date` prints, `2h ago`, `1h 30m ago`, `now`, a zxid with `0x`, `before ZXID`, or milliseconds since 1970.
     /// A moment after `now` is accepted, because only the server knows its own clock and its last zxid.
     pub fn parse(text: &str, now: WallMs) -> Result<Moment, String> {
-        let lower = text.trim().to_ascii_lowercase();
+        let lower = Vec::from_iter(text.split_whitespace()).join(" ").to_ascii_lowercase();
         // Ten digits are probably seconds from `date +%s`. Reject them: as milliseconds they would be a day in 1970.
         let is_seconds = lower.len() == 10 && lower.bytes().all(|byte| byte.is_ascii_digit());
-        let lower = from_date_command(&lower).unwrap_or(lower);
         let moment = if lower == "now" {
             Some(Moment::Time(now))
         } else if let Some(rest) = lower.strip_prefix("before") {
@@ -32,14 +33,14 @@ impl Moment {
         } else if lower.bytes().all(|byte| byte.is_ascii_digit()) {
             lower.parse().ok().filter(|_| !is_seconds).map(|ms| Moment::Time(WallMs(ms)))
         } else {
-            zxid(&lower).map(|zxid| Moment::Zxid(Zxid(zxid))).or_else(|| parse_rfc3339(&lower).map(Moment::Time))
+            zxid(&lower).map(|zxid| Moment::Zxid(Zxid(zxid))).or_else(|| parse_time(&lower).map(Moment::Time))
         };
         moment.ok_or_else(|| {
             let advice = match () {
-                () if parse_rfc3339(&format!("{lower}z")).is_some() => "add the time zone, such as Z or +02:00",
+                () if parse_time(&format!("{lower}z")).is_some() => "add the time zone, such as Z or +02:00",
                 () if parse_duration_ms(&lower).is_some() => "add the word ago, as in '2h ago'",
                 () if is_seconds => "a number counts milliseconds since 1970, so add 000; a zxid is written with 0x",
-                () if from_date_command(&text.to_ascii_lowercase()).is_some() => {
+                () if Parsed::new().parse_items(lower.as_bytes(), DATE_COMMAND).is_ok() => {
                     "write the time zone as UTC, or as an offset such as +02:00"
                 }
                 () => FORMS,
@@ -68,35 +69,33 @@ fn parse_duration_ms(text: &str) -> Option<i64> {
     duration::parse(text, None)?.as_millis().try_into().ok()
 }
 
-/// `mon dec 28 11:09:09 utc 2026`, as `date` and `zkCli.sh stat` print it, in a form that [`parse_rfc3339`] reads.
-fn from_date_command(lower: &str) -> Option<String> {
-    const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
-    let words = Vec::from_iter(lower.split_whitespace());
-    let [_, month, day, clock, am_pm @ .., zone, year] = &words[..] else { return None };
-    let month = MONTHS.iter().position(|name| name == month)? + 1;
-    let (hour, rest) = clock.split_once(':')?;
-    let hour = match (hour.parse::<u8>().ok()?, am_pm) {
-        (hour, []) => hour,
-        (hour @ 1..=12, ["am"]) => hour % 12,
-        (hour @ 1..=12, ["pm"]) => hour % 12 + 12,
-        _ => return None,
-    };
-    Some(format!("{year}-{month:02}-{day:0>2} {hour:02}:{rest} {zone}"))
-}
+type Format = &'static [BorrowedFormatItem<'static>];
 
-/// Parses RFC 3339 and its common variants: spaces, no seconds, `+0200`, `UTC`.
-fn parse_rfc3339(lower: &str) -> Option<WallMs> {
-    let (day, rest) = lower.split_at_checked(10)?;
-    let rest = rest.strip_prefix(['t', ' '])?;
-    let (clock, zone) = rest.split_at(rest.find(|c: char| !matches!(c, '0'..='9' | ':' | '.' | ','))?);
-    let zone = match zone.trim_start() {
-        "z" | "utc" | "gmt" => "Z".to_owned(),
-        zone if zone.len() == 3 => format!("{zone}:00"),
-        zone if zone.len() == 5 => format!("{}:{}", zone.get(..3)?, zone.get(3..)?),
-        zone => zone.to_owned(),
+/// RFC 3339 up to the time zone, also with a space, without seconds, or with a decimal comma.
+const RFC_3339: Format = format_description!(
+    version = 2,
+    "[year]-[month]-[day][first [t][ ]][hour]:[minute][optional [:[second][optional [[first [.][,]][subsecond]]]]]"
+);
+/// `mon dec 28 11:09:09`, with which the output of `date` and `zkCli.sh stat` begins.
+const DATE_COMMAND: Format = format_description!(
+    version = 2,
+    "[weekday repr:short case_sensitive:false] [month repr:short case_sensitive:false] [day padding:none] \
+     [first [[hour repr:12 padding:none]:[minute]:[second] [period case_sensitive:false]][[hour padding:none]:[minute]:[second]]]"
+);
+const ZONE: Format = format_description!(
+    version = 2,
+    "[optional [ ]][first [z][utc][gmt][[offset_hour sign:mandatory][optional [[optional [:]][offset_minute]]]]]"
+);
+const YEAR: Format = format_description!(version = 2, " [year]");
+
+fn parse_time(lower: &str) -> Option<WallMs> {
+    let read = |formats: &[Format]| {
+        // A zone that is given by its name leaves the offset at zero.
+        let mut parsed = Parsed::new().with_offset_hour(0)?;
+        let rest = formats.iter().try_fold(lower.as_bytes(), |rest, format| parsed.parse_items(rest, format).ok())?;
+        OffsetDateTime::try_from(parsed).ok().filter(|_| rest.is_empty())
     };
-    let seconds = if clock.len() == 5 { ":00" } else { "" };
-    let time = OffsetDateTime::parse(&format!("{day}T{}{seconds}{zone}", clock.replace(',', ".")), &Rfc3339).ok()?;
+    let time = read(&[RFC_3339, ZONE]).or_else(|| read(&[DATE_COMMAND, ZONE, YEAR]))?;
     Some(WallMs((time.unix_timestamp() * 1000 + i64::from(time.millisecond())).max(0)))
 }
 
@@ -112,9 +111,8 @@ pub fn as_read(time: WallMs) -> String {
 
 /// `2026-12-25T03:47:58.123Z`. A time outside the calendar stays a number.
 pub fn utc(time: WallMs) -> String {
-    let format =
-        time::macros::format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
-    let at = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000);
+    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000);
     at.ok().and_then(|at| at.format(format).ok()).unwrap_or_else(|| time.0.to_string())
 }
 
@@ -183,6 +181,7 @@ mod tests {
             assert!(parse(text).is_err_and(|why| why.ends_with(FORMS)), "{text}");
         }
         assert!(parse("2026-03-01 03:00").unwrap_err().contains("add the time zone"));
+        assert!(parse("Sun Mar  1 03:00:00 CET 2026").unwrap_err().contains("write the time zone as UTC"));
         assert!(parse("2h").unwrap_err().contains("add the word ago"));
         assert!(parse(&"\x1bé".repeat(9999)).is_err_and(|why| why.len() < 400 && !why.contains('\x1b')));
     }
