@@ -86,7 +86,7 @@ pub(super) async fn of_this_member(user: User, Query(query): Query<WatcherQuery>
 pub(super) async fn of_all_members(user: User, Query(query): Query<WatcherQuery>) -> Answer {
     // The cached result is shared by all users, so first check that this user may read the znode.
     user.read(&query.path).await?;
-    let escaped: String = query.path.bytes().map(|byte| format!("%{byte:02x}")).collect();
+    let escaped = percent_encoding::utf8_percent_encode(&query.path, percent_encoding::NON_ALPHANUMERIC).to_string();
     let target = format!("watchers?path={escaped}&subtree={}&current={}", query.subtree, user.wants_current);
     let gather = async { user.gather(&own(&user, &query).await?, &target).await };
     let all = user.console.state.watchers.get_current(user.wants_current, query.clone(), gather).await?;

@@ -16,12 +16,12 @@ mod compression;
 mod export;
 pub mod files;
 mod import;
+pub mod progress;
 pub mod running;
 mod take_over;
 
 use std::hash::RandomState;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 pub use apache_log::each_apache_transaction;
 pub use apache_snapshot::{backup_bytes, read_backup, write_backup};
@@ -112,27 +112,7 @@ impl std::fmt::Display for Report {
     }
 }
 
-/// Reports the progress every two seconds. A shorter conversion reports nothing.
-struct Progress<'a> {
-    report_progress: &'a mut dyn FnMut(&str),
-    last_report: Instant,
-    calls: u32,
-}
-
-impl<'a> Progress<'a> {
-    fn new(report_progress: &'a mut dyn FnMut(&str)) -> Progress<'a> {
-        Progress { report_progress, last_report: Instant::now(), calls: 0 }
-    }
-
-    /// Notes one step. Cheap enough to be called for every znode.
-    fn step(&mut self, line: impl FnOnce() -> String) {
-        self.calls += 1;
-        if self.calls.is_multiple_of(1024) && self.last_report.elapsed() >= Duration::from_secs(2) {
-            self.last_report = Instant::now();
-            (self.report_progress)(&line());
-        }
-    }
-}
+type Progress<'a> = progress::Progress<&'a mut dyn FnMut(&str)>;
 
 fn refused(why: impl std::fmt::Display) -> ConvertError {
     ConvertError::Refused(why.to_string())

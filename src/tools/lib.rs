@@ -23,6 +23,7 @@ pub mod service;
 pub mod shell;
 pub mod status;
 pub mod super_user;
+mod table;
 pub mod tune;
 
 /// Advice that is appended to an error when an admin port does not answer.
@@ -40,7 +41,7 @@ fn parse_session(text: &str) -> Result<ringkeeper_wire::base::SessionId, &'stati
 
 /// A random password or secret: 24 bytes as hexadecimal digits.
 fn new_secret() -> String {
-    ringkeeper_sys::random::secret()[..24].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&ringkeeper_sys::random::secret()[..24])
 }
 
 /// Seconds since 1970, by this machine's clock.

@@ -56,17 +56,12 @@ pub(super) struct FollowArgs {
     keep: Duration,
 
     /// With --follow: above this size, delete the oldest files even within --keep
-    #[arg(long, default_value = "10G", value_parser = parse_keep_size, value_name = "SIZE")]
+    #[arg(long, default_value = "10G", value_parser = parse_size, value_name = "SIZE")]
     keep_size: u64,
 
     /// With --follow: exit with an error if no member has served for this long
     #[arg(long, default_value = "1h", value_parser = parse_duration, value_name = "TIME")]
     give_up: Duration,
-}
-
-fn parse_keep_size(text: &str) -> Result<u64, &'static str> {
-    let gigabytes = text.strip_suffix(['g', 'G']).and_then(|number| number.parse::<u32>().ok());
-    gigabytes.map(|number| u64::from(number) << 30).or(parse_size(text).ok()).ok_or("write a size like 500M or 10G")
 }
 
 /// The part that is being written.

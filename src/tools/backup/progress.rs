@@ -1,32 +1,30 @@
 //! Reports the progress of a long transfer on standard error, as a byte count every two seconds.
 
 use std::io::{self, Read};
-use std::time::{Duration, Instant};
+
+use ringkeeper_convert::progress::Progress;
 
 use super::print_stderr;
 use crate::shell::text::size;
-
-const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Meter {
     activity: String,
     total: Option<u64>,
     pub bytes: u64,
-    printed_at: Instant,
+    progress: Progress,
 }
 
 impl Meter {
     pub(super) fn new(activity: String, total: Option<u64>) -> Meter {
-        Meter { activity, total, bytes: 0, printed_at: Instant::now() }
+        Meter { activity, total, bytes: 0, progress: Progress::new(print_stderr) }
     }
 
     pub(super) fn add(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
-        if self.printed_at.elapsed() >= INTERVAL {
-            self.printed_at = Instant::now();
+        self.progress.report_if_due(|| {
             let total = self.total.map(|total| format!(" of {}", size(total as i64))).unwrap_or_default();
-            print_stderr(&format!("{}: {}{total}", self.activity, size(self.bytes as i64)));
-        }
+            format!("{}: {}{total}", self.activity, size(self.bytes as i64))
+        });
     }
 }
 

@@ -8,6 +8,7 @@ use ringkeeper_wire::base::ErrorCode;
 use serde_json::json;
 
 use super::roll::{EnsembleClient, LIST_REFUSED};
+use crate::table::{self, Field};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
@@ -23,11 +24,12 @@ pub(super) fn print(roll: &Roll, ensemble: &EnsembleClient, form: Form) {
 }
 
 fn print_table(roll: &Roll, ensemble: &EnsembleClient) {
-    let width = roll.view.members.values().map(|member| member.to_text().len()).max().unwrap_or(0);
-    for (id, member) in &roll.view.members {
+    let rows = roll.view.members.iter().map(|(id, member)| {
         let product = ensemble.apache_version(*id).map(|version| format!(" (Apache {version})")).unwrap_or_default();
-        outln!("{:width$}  {:8}  {}{product}", member.to_text(), roll.mode(*id).unwrap_or("-"), roll.state(*id));
-    }
+        let mode = format!("{:8}", roll.mode(*id).unwrap_or("-"));
+        Vec::from([member.to_text(), mode, roll.state(*id) + &product].map(Field::from))
+    });
+    table::lines(&Vec::from_iter(rows)).iter().for_each(|line| outln!("{line}"));
     let (voter_count, in_sync_count) =
         (roll.view.voters().count(), roll.view.voters().filter(|id| roll.acknowledges(*id)).count());
     outln!("version {:x}: {in_sync_count} of {voter_count} voters are in sync", roll.view.version);

@@ -156,7 +156,7 @@ fn plan_name(survivors: &[Survivor], lost: &BTreeSet<ServerId>, used: Option<&Ba
     let backup = used.map(|it| format!(" {} {}", it.facts.zxid, it.state.tree.digest())).unwrap_or_default();
     let hash =
         Sha256::digest(format!("{} {}{backup}", comma_separated(survivors.iter().map(facts)), comma_separated(lost)));
-    hash[..5].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&hash[..5])
 }
 
 /// Fails if one of these members is running. Both ringkeeper and Apache ZooKeeper then listen on the election port.

@@ -8,7 +8,7 @@ use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::{Acl, Id, Perms};
 
 use super::context::Shell;
-use super::output::{Cell, Progress};
+use super::output::{Cell, start_progress};
 use super::signals;
 use super::text::plural;
 use super::walk::{Visit, Walk, WalkOptions};
@@ -57,7 +57,7 @@ pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
 /// Sets ACLs one by one, because a multi cannot contain a setACL. Each change has a path, an ACL and the expected
 /// version.
 pub(crate) fn set_all<'a>(client: &Client, changes: impl Iterator<Item = (String, &'a [Acl], i32)>) -> Outcome {
-    let mut progress = Progress::start();
+    let mut progress = start_progress();
     for (done, (set, path)) in
         pipelined(changes.map(|(path, acl, version)| (client.set_acl(&path, acl, version), path))).enumerate()
     {

@@ -3,7 +3,7 @@
 use ringkeeper_client::{Change, Client, Error, NewNode, Refusal};
 use ringkeeper_wire::base::{Acl, ErrorCode};
 
-use super::output::{Progress, note};
+use super::output::{finish_progress, note, start_progress};
 use super::{paths, signals};
 use crate::error::{Explain, Outcome};
 
@@ -43,7 +43,7 @@ pub(super) fn batch_len(changes: &[Change]) -> usize {
 
 /// Stops at the first failure, and reports how many changes were made.
 pub(super) fn apply(client: &Client, changes: &[Change]) -> Outcome {
-    let (mut done, mut progress) = (0, Progress::start());
+    let (mut done, mut progress) = (0, start_progress());
     while done < changes.len() {
         let so_far = format!("{done} of {} changes are made", changes.len());
         let batch = &changes[done..][..batch_len(&changes[done..])];
@@ -52,7 +52,7 @@ pub(super) fn apply(client: &Client, changes: &[Change]) -> Outcome {
         progress.report_if_due(|| so_far);
         done += batch.len();
     }
-    progress.finish(done);
+    finish_progress(progress, done);
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use unicode_width::UnicodeWidthStr;
 
 use super::context::Shell;
 use super::failure::{Kind, NEGATIVE_RESULT};
-use super::output::{Cell, Format, Output, Progress, Style, screen};
+use super::output::{Cell, Format, Output, Style, screen, start_progress};
 use super::past::{self, When};
 use super::walk::{Visit, Walk, WalkOptions, each_readable};
 use super::{paths, signals, text};
@@ -99,7 +99,7 @@ fn children(shell: &Shell, path: &str, args: &Ls) -> Outcome<Vec<Listed>> {
 
 /// Lists the children page by page. Returns `None` if the server lacks the memory to sort that many names.
 fn in_pages(client: &Client, path: &str, after: &str, limit: usize, details: Details) -> Outcome<Option<Vec<Listed>>> {
-    let (mut listed, mut progress) = (Vec::<Listed>::new(), Progress::start());
+    let (mut listed, mut progress) = (Vec::<Listed>::new(), start_progress());
     loop {
         let after = listed.last().map_or(after, |(name, _)| name);
         let page = match client.children_page(path, after, (limit - listed.len()).max(1), details).wait() {
@@ -127,7 +127,7 @@ fn past_children(shell: &Shell, parent: &str, when: &When) -> Outcome<Vec<Listed
 }
 
 fn with_stats(client: &Client, parent: &str, names: Vec<String>) -> Outcome<Vec<Listed>> {
-    let (mut listed, mut progress, count) = (Vec::new(), Progress::start(), names.len());
+    let (mut listed, mut progress, count) = (Vec::new(), start_progress(), names.len());
     for (stat, name) in pipelined(names.into_iter().map(|name| (client.stat(&paths::join(parent, &name), false), name)))
     {
         signals::check()?;

@@ -4,11 +4,11 @@
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use anstyle::AnsiColor;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringkeeper_convert::progress::Progress;
 use ringkeeper_sys::output;
 use ringkeeper_sys::process::local_time;
 use ringkeeper_wire::base::{Stat, WallMs};
@@ -17,6 +17,7 @@ use unicode_width::UnicodeWidthStr;
 
 use super::text::{self, as_text, sanitize};
 use crate::error::Outcome;
+use crate::table::{self, Field};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Format {
@@ -207,19 +208,23 @@ impl Output {
         if self.format != Format::Table {
             return rows.iter().map(|row| self.render_row(keys, row)).collect();
         }
-        let mut lines = vec![String::new(); rows.len() + 1];
-        for (column, key) in keys.iter().enumerate() {
-            let is_number =
-                rows.iter().any(|row| matches!(row[column], Cell::Count(_) | Cell::Size(_) | Cell::Fraction(_)));
-            let mut texts = vec![(key.to_uppercase().replace('_', " "), Style::Dim)];
-            texts.extend(rows.iter().map(|row| (row[column].human_readable(), row[column].style())));
-            let width = texts.iter().map(|(text, _)| text.width()).max().unwrap_or(0);
-            for (line, (text, style)) in lines.iter_mut().zip(texts) {
-                let (gap, text) = (" ".repeat(width - text.width()), self.paint(style, &text));
-                line.extend(if is_number { [&*gap, &text, "  "] } else { [&*text, &gap, "  "] });
-            }
+        let is_number = |column: usize| {
+            rows.iter().any(|row| matches!(row[column], Cell::Count(_) | Cell::Size(_) | Cell::Fraction(_)))
+        };
+        let are_numbers = Vec::from_iter((0..keys.len()).map(is_number));
+        let field = |((text, style), is_number): ((String, Style), &bool)| Field {
+            shown: self.paint(style, &text),
+            width: text.width(),
+            is_right_aligned: *is_number,
+        };
+        let head = keys.iter().map(|key| (key.to_uppercase().replace('_', " "), Style::Dim));
+        let mut fields = vec![Vec::from_iter(head.zip(&are_numbers).map(field))];
+        for row in rows {
+            fields.push(
+                row.iter().map(|cell| (cell.human_readable(), cell.style())).zip(&are_numbers).map(field).collect(),
+            );
         }
-        lines.iter().map(|line| line.trim_end().to_owned()).collect()
+        table::lines(&fields)
     }
 
     /// A single result, with a line for each field.
@@ -258,30 +263,13 @@ pub(crate) fn note(text: &str) {
     super::installation::err(sanitize(text, "\n\t"));
 }
 
-/// Reports the progress of a long job every two seconds.
-pub(crate) struct Progress {
-    since: Instant,
-    has_reported: bool,
+pub(crate) fn start_progress() -> Progress {
+    Progress::new(note)
 }
 
-impl Progress {
-    pub(crate) fn start() -> Progress {
-        Progress { since: Instant::now(), has_reported: false }
-    }
-
-    pub(crate) fn report_if_due(&mut self, text: impl FnOnce() -> String) {
-        if self.since.elapsed() >= Duration::from_secs(2) {
-            note(&text());
-            (self.since, self.has_reported) = (Instant::now(), true);
-        }
-    }
-
-    /// Reports the end of the work, if progress was reported.
-    pub(crate) fn finish(self, changes: usize) {
-        if self.has_reported {
-            note(&format!("Done: all {changes} changes are made"));
-        }
-    }
+/// Reports the end of a series of changes, if progress was reported.
+pub(crate) fn finish_progress(progress: Progress, changes: usize) {
+    progress.finish(&format!("Done: all {changes} changes are made"));
 }
 
 /// A bar on standard error for a long job of a known size: redrawn on a terminal, and otherwise a line now and then.
@@ -294,7 +282,7 @@ impl Bar {
     const WIDTH: usize = 30;
 
     pub(crate) fn start() -> Bar {
-        Bar { lines: Progress::start(), is_drawn: false }
+        Bar { lines: start_progress(), is_drawn: false }
     }
 
     pub(crate) fn show(&mut self, done: usize, all: usize, what: &str) {

@@ -74,13 +74,10 @@ pub(crate) fn span(time: Duration) -> String {
 }
 
 pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
-    with_unit(text, &[("k", 1 << 10), ("m", 1 << 20)]).ok_or("write a size like 100, 4k or 1m")
-}
-
-fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let factor = if unit.is_empty() { 1 } else { units.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?.1 };
-    Some(u64::from(number.parse::<u32>().ok()?) * factor)
+    let power = ["", "k", "m", "g"].iter().position(|name| name.eq_ignore_ascii_case(unit));
+    let bytes = number.parse::<u32>().ok().zip(power).map(|(number, power)| u64::from(number) << (10 * power));
+    bytes.ok_or("write a size like 100, 4k, 500M or 10G")
 }
 
 pub(crate) fn host_name() -> String {
@@ -89,13 +86,19 @@ pub(crate) fn host_name() -> String {
 
 /// A name that no other process picks, in the form of a UUID.
 pub(crate) fn unique_name() -> String {
-    let digits: String = ringkeeper_sys::random::secret().iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex::encode(ringkeeper_sys::random::secret());
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_units_of_a_size_are_powers_of_1024() {
+        assert_eq!(["100", "4k", "500M", "10G"].map(parse_size), [100, 4096, 500 << 20, 10 << 30].map(Ok));
+        assert!(["", "k", "-1", "1.5m", "1t"].iter().all(|text| parse_size(text).is_err()));
+    }
 
     #[test]
     fn a_unique_name_has_the_form_of_a_uuid() {

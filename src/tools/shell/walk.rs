@@ -1,10 +1,11 @@
 //! Reads a subtree depth-first, with children sorted by name. Requests are pipelined, and no watch is set.
 
 use ringkeeper_client::{Client, Error, Node, Pending};
+use ringkeeper_convert::progress::Progress;
 use ringkeeper_wire::base::{Acl, Stat, path};
 
 use super::failure::Kind;
-use super::output::Progress;
+use super::output::start_progress;
 use super::{paths, signals, text};
 use crate::error::{Explain, Form, Outcome};
 
@@ -74,7 +75,7 @@ pub(crate) fn each_readable(
 impl Walk<'_> {
     pub(crate) fn new<'a>(client: &'a Client, root: &str, walk_options: WalkOptions) -> Walk<'a> {
         let stack = vec![(Visit { path: root.to_owned(), ..Visit::default() }, None)];
-        Walk { client, walk_options, stack, count: 0, progress: Progress::start(), denied: Vec::new() }
+        Walk { client, walk_options, stack, count: 0, progress: start_progress(), denied: Vec::new() }
     }
 
     pub(crate) fn each_readable(self, each: impl FnMut(Visit) -> Outcome) -> Outcome {

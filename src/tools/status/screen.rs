@@ -5,7 +5,6 @@ use ringkeeper_remote::roll::Roll;
 use ringkeeper_wire::base::ServerId;
 use serde::Serialize;
 use serde_json::{Value, json};
-use unicode_width::UnicodeWidthStr;
 
 use super::backups::Ages;
 use super::observe::{Observed, Server};
@@ -13,6 +12,7 @@ use super::verdict::{Condition, Finding, Level, Verdict};
 use crate::operate::roll::release;
 use crate::operate::server_list;
 use crate::shell::text::sanitize;
+use crate::table::{self, Field};
 
 #[derive(Serialize)]
 struct Row<'a> {
@@ -184,14 +184,8 @@ fn table(observed: &Observed) -> String {
     ];
     let has_priorities = observed.servers.iter().filter_map(priority).any(|priority| priority > 0);
     let shown = if has_priorities { head.len() } else { head.len() - 1 };
-    let lines = Vec::from_iter([head.map(str::to_owned)].into_iter().chain(rows(observed).iter().map(Row::cells)));
-    let width = |column: usize| lines.iter().map(|cells| cells[column].width()).max().unwrap_or(0);
-    let line = |cells: &[String; 11]| {
-        let padded = cells[..shown]
-            .iter()
-            .enumerate()
-            .map(|(at, cell)| cell.clone() + &" ".repeat(width(at) - cell.width() + 2));
-        format!("{}\n", padded.collect::<String>().trim_end())
-    };
-    lines.iter().map(line).collect()
+    let fields = |cells: [String; 11]| Vec::from_iter(cells.into_iter().take(shown).map(Field::from));
+    let all =
+        Vec::from_iter([head.map(str::to_owned)].into_iter().chain(rows(observed).iter().map(Row::cells)).map(fields));
+    table::lines(&all).join("\n") + "\n"
 }

@@ -13,7 +13,7 @@ use ringkeeper_wire::base::path;
 use super::plan::{CopyNode, CopyStep, Plan, Subtree};
 use crate::error::{Explain, Outcome};
 use crate::shell::failure::Kind;
-use crate::shell::output::{Progress, note};
+use crate::shell::output::{finish_progress, note, start_progress};
 use crate::shell::write::read_value;
 use crate::shell::{exposure, paths, signals};
 
@@ -68,14 +68,14 @@ pub(super) fn write(root: &Path, plan: &Plan<'_>) -> Outcome {
     if let Some((path, _)) = plan.iter().find(|(path, _)| !is_storable(root, path)) {
         return Err(Kind::Other.because(format!("a directory cannot hold {path}; copy to json:FILE")));
     }
-    let mut progress = Progress::start();
+    let mut progress = start_progress();
     for (done, (path, step)) in plan.iter().enumerate() {
         let so_far = || format!("{done} of {} changes are made", plan.len());
         signals::check().inspect_err(|_| note(&so_far()))?;
         progress.report_if_due(so_far);
         apply_step(root, path, step).about(file_of(root, path).display()).map_err(|failure| failure.hint(&so_far()))?;
     }
-    progress.finish(plan.len());
+    finish_progress(progress, plan.len());
     Ok(())
 }
 
