@@ -1,7 +1,7 @@
 //! The console's Activity page: recent changes, hot paths and slow requests.
 //!
-//! One task collects a round of samples from the shards four times a second, while any browser keeps asking. A shard
-//! records the first few requests of each round, and counts all of them. So a quiet server shows every request, and on
+//! One task makes a *collection* of samples from all shards four times a second, while any browser keeps asking. A shard
+//! records the first few requests of each collection, and counts all of them. So a quiet server shows every request, and on
 //! a busy server each sample stands for many.
 
 use std::collections::VecDeque;
@@ -21,8 +21,8 @@ use super::user::User;
 use super::{Answer, Console, compute, locked};
 use ringkeeper_http::{Failure, SlowRequest, slow_requests};
 
-const ROUNDS_PER_SECOND: u32 = 4;
-const ROUND: Duration = Duration::from_millis(1000 / ROUNDS_PER_SECOND as u64);
+const COLLECTIONS_PER_SECOND: u32 = 4;
+const INTERVAL: Duration = Duration::from_millis(1000 / COLLECTIONS_PER_SECOND as u64);
 /// How long samples are kept.
 pub(super) const WINDOW_SECONDS: u32 = 10;
 /// Sampling ends when nobody has asked for this long.
@@ -38,11 +38,11 @@ pub(super) struct Activity {
     /// When a browser last asked. `None` while no task takes samples.
     last_requested: Option<Instant>,
     changes: VecDeque<(WallMs, Arc<ChangeInfo>)>,
-    rounds: VecDeque<Arc<Round>>,
+    collections: VecDeque<Arc<Collection>>,
 }
 
 #[derive(Default)]
-struct Round {
+struct Collection {
     seconds: f64,
     samples: Vec<Sample>,
     change_count: u64,
@@ -64,10 +64,10 @@ impl Sample {
 }
 
 impl Activity {
-    /// Adds a round that lasted `seconds`. `previous_counts` holds the reads and changes that each shard had counted a
-    /// round ago.
-    fn add_round(&mut self, shards: Vec<(WallMs, Samples)>, previous_counts: &[[u64; 2]], seconds: f64) {
-        let mut round = Round { seconds, ..Round::default() };
+    /// Adds a collection that lasted `seconds`. `previous_counts` holds the reads and changes that each shard had counted a
+    /// collection ago.
+    fn add_collection(&mut self, shards: Vec<(WallMs, Samples)>, previous_counts: &[[u64; 2]], seconds: f64) {
+        let mut collection = Collection { seconds, ..Collection::default() };
         for ((at, samples), [reads, changes]) in shards.into_iter().zip(previous_counts) {
             let (reads, changes) =
                 (samples.read_count.saturating_sub(*reads), samples.change_count.saturating_sub(*changes));
@@ -75,69 +75,69 @@ impl Activity {
             let weight = |count: u64, sampled: usize| (count as f64 / sampled as f64).max(1.0);
             let (read_weight, write_weight) =
                 (weight(reads, samples.reads.len()), weight(changes, samples.changes.len()));
-            round.change_count += changes;
-            round.has_unsampled_changes |= write_weight > 1.0;
+            collection.change_count += changes;
+            collection.has_unsampled_changes |= write_weight > 1.0;
             for ((path, guards), bytes) in samples.reads.into_iter().zip(samples.read_bytes) {
                 let counts = Load { reads: 1.0, writes: 0.0, bytes: bytes as f64, samples: 1.0 }.scaled(read_weight);
-                round.samples.push(Sample { path, guards, counts });
+                collection.samples.push(Sample { path, guards, counts });
             }
             for change in samples.changes {
                 let counts =
                     Load { reads: 0.0, writes: 1.0, bytes: change.bytes as f64, samples: 1.0 }.scaled(write_weight);
-                round.samples.push(Sample { path: change.path.clone(), guards: change.guards.clone(), counts });
+                collection.samples.push(Sample { path: change.path.clone(), guards: change.guards.clone(), counts });
                 self.changes.push_front((at, Arc::new(change)));
             }
         }
         self.changes.truncate(CHANGES_KEPT);
-        self.rounds.push_front(Arc::new(round));
-        self.rounds.truncate((WINDOW_SECONDS * ROUNDS_PER_SECOND) as usize);
+        self.collections.push_front(Arc::new(collection));
+        self.collections.truncate((WINDOW_SECONDS * COLLECTIONS_PER_SECOND) as usize);
     }
 
     fn per_second(&self, count: f64) -> f64 {
-        count / self.rounds.iter().map(|round| round.seconds).sum::<f64>().max(ROUND.as_secs_f64())
+        count / self.collections.iter().map(|collection| collection.seconds).sum::<f64>().max(INTERVAL.as_secs_f64())
     }
 
     /// Returns each sample with its share of the per-second rates over the last `seconds`. Older samples are included
     /// with a rate of 0, because they still help to recognize parents with many rarely used children.
     pub(crate) fn loads(&self, seconds: Option<u32>) -> impl Iterator<Item = (&Sample, Load)> {
-        let recent = (seconds.unwrap_or(WINDOW_SECONDS) * ROUNDS_PER_SECOND) as usize;
-        let seconds: f64 = self.rounds.iter().take(recent).map(|round| round.seconds).sum();
-        self.rounds.iter().enumerate().flat_map(move |(age, round)| {
+        let recent = (seconds.unwrap_or(WINDOW_SECONDS) * COLLECTIONS_PER_SECOND) as usize;
+        let seconds: f64 = self.collections.iter().take(recent).map(|collection| collection.seconds).sum();
+        self.collections.iter().enumerate().flat_map(move |(age, collection)| {
             let factor = if age < recent { seconds.recip() } else { 0.0 };
-            round.samples.iter().map(move |sample| (sample, sample.counts.scaled(factor)))
+            collection.samples.iter().map(move |sample| (sample, sample.counts.scaled(factor)))
         })
     }
 }
 
 /// Returns the samples so far, and starts or prolongs the sampling. If `seconds` is set and there are no samples yet,
-/// waits up to one second for the first round.
+/// waits up to one second for the first collection.
 pub(super) async fn current(console: &Arc<Console>, seconds: Option<u32>) -> Activity {
     let (activity, started_at) = (&console.state.activity, Instant::now());
     if locked(activity).last_requested.replace(started_at).is_none() {
         tokio::spawn(sample_while_asked(console.clone()));
     }
-    while seconds.is_some() && locked(activity).rounds.is_empty() && started_at.elapsed() < 4 * ROUND {
-        tokio::time::sleep(ROUND / 10).await;
+    while seconds.is_some() && locked(activity).collections.is_empty() && started_at.elapsed() < 4 * INTERVAL {
+        tokio::time::sleep(INTERVAL / 10).await;
     }
     locked(activity).clone()
 }
 
 async fn sample_while_asked(console: Arc<Console>) {
-    // The time and the shards' [reads, changes] counters at the previous round. The first round only sets this
+    // The time and the shards' [reads, changes] counters at the previous collection. The first collection only sets this
     // baseline, because its samples may be left over from an earlier visit to the page.
     let mut last: Option<(Instant, Vec<[u64; 2]>)> = None;
     loop {
         if let Ok(shards) = console.control.machines.shards(|shard, now, _| (now.wall, shard.take_samples())).await {
             let counts = shards.iter().map(|(_, it)| [it.read_count, it.change_count]).collect();
             if let Some((previous_time, previous_counts)) = last.replace((Instant::now(), counts)) {
-                locked(&console.state.activity).add_round(
+                locked(&console.state.activity).add_collection(
                     shards,
                     &previous_counts,
                     previous_time.elapsed().as_secs_f64(),
                 );
             }
         }
-        tokio::time::sleep(ROUND).await;
+        tokio::time::sleep(INTERVAL).await;
         let mut activity = locked(&console.state.activity);
         if activity.last_requested.is_none_or(|last_requested| last_requested.elapsed() > IDLE_TIMEOUT) {
             *activity = Activity::default();
@@ -180,8 +180,8 @@ fn render(user: &User, hot: &Value, slow: &[Slow], filter: &str) -> Value {
     );
     json!({
         "changes": changes.collect::<Value>(),
-        "changes_per_second": activity.per_second(activity.rounds.iter().map(|it| it.change_count as f64).sum()),
-        "is_sample": activity.rounds.iter().any(|round| round.has_unsampled_changes),
+        "changes_per_second": activity.per_second(activity.collections.iter().map(|it| it.change_count as f64).sum()),
+        "is_sample": activity.collections.iter().any(|collection| collection.has_unsampled_changes),
         "hot": hot["hot"],
         "missing": hot["missing"],
         "slow": slow.collect::<Vec<_>>(),

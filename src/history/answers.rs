@@ -153,7 +153,7 @@ pub struct Accident {
     #[serde(rename = "is_cut")]
     pub follows_gap: bool,
     pub selection: Selection,
-    /// Only in a list: the newest burst of the run's session, if the run is a part of that burst.
+    /// Only in a list: the newest streak of the run's session, if the run is a part of that streak.
     pub whole_session: Option<Group>,
     /// Only in a list: this run has already been reverted.
     pub is_undone: bool,
@@ -215,7 +215,7 @@ pub struct LastAccident {
     /// 0.7.0, whose `accident` is a guess among several candidates.
     pub is_partial: Option<bool>,
     /// A state to reset the subtree to, and the time at which that state ended. The state precedes the newest series of
-    /// candidates without a pause between them.
+    /// candidates without an idle time between them.
     #[serde(with = "json::point")]
     pub before: Option<(Zxid, WallMs)>,
     pub known: Known,

@@ -7,6 +7,10 @@
 //! - The run only created znodes, and is older than all other runs. Such a run has built the subtree.
 //!
 //! The answer names a run as the accident only if that run is the only candidate.
+//!
+//! The code calls any selected set of changes an `Accident`. An *idle time* is more than 10 s without a change by a
+//! session, or more than 2 s in a run of setData. A *streak* is the changes of every kind that one session made between
+//! two idle times.
 
 mod runs;
 mod walk;
@@ -27,8 +31,8 @@ use crate::moment::Moment;
 use crate::undo::{Force, reverse, upwards};
 
 /// Changes of one session that are closer than this belong together.
-const PAUSE_MS: i64 = 10_000;
-/// The search for the pause before an accident visits at most this many changes.
+const IDLE_MS: i64 = 10_000;
+/// The search for the idle time before an accident visits at most this many changes.
 const CHANGES_BEFORE_MAX: usize = 1_000_000;
 /// At most this many runs are compared with the current state. Each comparison reads a snapshot twice.
 const COMPARED_MAX: usize = 3;
@@ -128,7 +132,7 @@ impl Walk<'_> {
     /// history.
     fn describe(&mut self, selection: Selection, reaches_tree_creation: bool) -> Result<Option<Accident>, Error> {
         let (mut found, mut start_time, mut changes_before_selection) = (None::<Accident>, WallMs(0), 0);
-        // An earlier change that proves where the accident begins: it precedes a pause, or it created the subtree.
+        // An earlier change that proves where the accident begins: it precedes an idle time, or it created the subtree.
         let mut boundary_zxid = None;
         self.visit_newest_first(&mut |Visited { change, op, .. }| {
             if selection.has(change.session, change.zxid, op) {
@@ -141,7 +145,7 @@ impl Walk<'_> {
                     return false;
                 };
                 let creates_subtree = op == Op::Create && change.path == accident.top;
-                boundary_zxid = (earlier_ms > PAUSE_MS || creates_subtree).then_some(change.zxid);
+                boundary_zxid = (earlier_ms > IDLE_MS || creates_subtree).then_some(change.zxid);
                 changes_before_selection += 1;
                 return boundary_zxid.is_none() && changes_before_selection <= CHANGES_BEFORE_MAX;
             }
@@ -151,7 +155,7 @@ impl Walk<'_> {
         // Could the accident have begun in a part of the history that is missing?
         // - The nearest missing part ends after a gap, or at the start of an incomplete history. It does not matter if
         //   `boundary_zxid` lies between that point and the accident.
-        // - The answer is yes unless that point is known to lie at least `PAUSE_MS` before the accident.
+        // - The answer is yes unless that point is known to lie at least `IDLE_MS` before the accident.
         // - A single write is exempt. A single deletion is not, because it may be the end of a recursive delete.
         let last_gap_end = self.gaps.iter().map(|gap| gap.through).filter(|end| *end < accident.last.zxid).max();
         let missing_through_zxid = last_gap_end
@@ -160,7 +164,7 @@ impl Walk<'_> {
         let is_one_write = accident.changes == 1 && selection.op != Some(Op::Delete);
         accident.follows_gap = !is_one_write
             && missing_through_zxid
-                .is_some_and(|end| !self.timeline.was_reached_by(end, WallMs(start_time.0.saturating_sub(PAUSE_MS))));
+                .is_some_and(|end| !self.timeline.was_reached_by(end, WallMs(start_time.0.saturating_sub(IDLE_MS))));
         Ok(Some(accident))
     }
 
@@ -172,9 +176,8 @@ impl Walk<'_> {
             self.visit_newest_first(&mut |visited| {
                 let is_own = visited.change.session == session;
                 let is_of_kind = is_own && visited.op == op;
-                let is_over = |run: &Run| {
-                    run.has_paused_since(visited.change.time) || is_of_kind && !run.continues_with(&visited)
-                };
+                let is_over =
+                    |run: &Run| run.was_idle_since(visited.change.time) || is_of_kind && !run.continues_with(&visited);
                 if found.as_ref().is_none_or(is_over) {
                     if visited.change.zxid < zxid {
                         return false;

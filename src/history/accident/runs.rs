@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
 
 use super::walk::Visited;
-use super::{AccidentQuery, PAUSE_MS};
+use super::{AccidentQuery, IDLE_MS};
 use crate::answers::{Accident, Known, LastAccident, Op};
 use crate::undo::is_system;
 
-/// Applications write values all the time, so a shorter pause ends a run of those.
-const VALUE_PAUSE_MS: i64 = 2000;
+/// Applications write values all the time, so a shorter idle time ends a run of those.
+const VALUE_IDLE_MS: i64 = 2000;
 /// A search that has found several candidates ends after this many changes. Deletions do not count, so that a recursive
 /// delete of any size is listed whole.
 const CHANGES_MAX: usize = 1_000_000;
@@ -51,14 +51,14 @@ impl Run {
         }
     }
 
-    pub(super) fn has_paused_since(&self, time: WallMs) -> bool {
-        self.start_time.0.saturating_sub(time.0) > if self.op == Op::SetData { VALUE_PAUSE_MS } else { PAUSE_MS }
+    pub(super) fn was_idle_since(&self, time: WallMs) -> bool {
+        self.start_time.0.saturating_sub(time.0) > if self.op == Op::SetData { VALUE_IDLE_MS } else { IDLE_MS }
     }
 
     /// Whether this older change, of the run's session and kind, belongs to the run. A transaction is never split.
     pub(super) fn continues_with(&self, Visited { change, path_hash, .. }: &Visited) -> bool {
         change.zxid == self.summary.first
-            || !(self.has_paused_since(change.time) || self.is_interrupted || self.repeated.contains(path_hash))
+            || !(self.was_idle_since(change.time) || self.is_interrupted || self.repeated.contains(path_hash))
     }
 
     /// Takes the next older change of the run's session. Only a change of the run's kind joins the run.
@@ -85,8 +85,8 @@ struct Session {
     open: BTreeMap<Op, Run>,
     /// For each kind, the newest first.
     closed: BTreeMap<Op, Vec<Accident>>,
-    /// The session's newest burst, and the time at which it began.
-    burst: (Accident, WallMs),
+    /// The session's newest streak, and the time at which it began.
+    streak: (Accident, WallMs),
 }
 
 pub(super) struct Runs<'a> {
@@ -143,7 +143,7 @@ impl<'a> Runs<'a> {
         }
         if makes_candidate {
             self.oldest_candidate = Some(change.zxid);
-            if self.before.is_none_or(|(_, time)| time.0.saturating_sub(change.time.0) <= PAUSE_MS) {
+            if self.before.is_none_or(|(_, time)| time.0.saturating_sub(change.time.0) <= IDLE_MS) {
                 self.before = Some((Zxid(change.zxid.0 - 1), change.time));
             }
         }
@@ -154,11 +154,11 @@ impl<'a> Runs<'a> {
         let session = self.sessions.entry(change.session).or_insert_with(|| Session {
             open: BTreeMap::new(),
             closed: BTreeMap::new(),
-            burst: (Accident::ending_with(change.clone(), None), change.time),
+            streak: (Accident::ending_with(change.clone(), None), change.time),
         });
-        let (burst, start_time) = &mut session.burst;
-        if start_time.0.saturating_sub(change.time.0) <= PAUSE_MS {
-            burst.add_older(change);
+        let (streak, start_time) = &mut session.streak;
+        if start_time.0.saturating_sub(change.time.0) <= IDLE_MS {
+            streak.add_older(change);
             *start_time = change.time;
         }
         if is_wanted && !session.open.get(op).is_some_and(|run| run.continues_with(visited)) {
@@ -181,13 +181,13 @@ impl<'a> Runs<'a> {
 
     pub(super) fn finish(self, known: Known) -> LastAccident {
         let (mut by_kind, mut newest_omitted) = (BTreeMap::<Op, Vec<Accident>>::new(), self.newest_omitted);
-        for Session { open, mut closed, burst: (burst, _) } in self.sessions.into_values() {
+        for Session { open, mut closed, streak: (streak, _) } in self.sessions.into_values() {
             for (op, run) in open.into_iter().filter(|(_, run)| run.has_effect) {
                 closed.entry(op).or_default().push(run.summary);
             }
             for (op, runs) in closed {
                 by_kind.entry(op).or_default().extend(runs.into_iter().map(|run| Accident {
-                    whole_session: (self.query.op.is_none() && run.first >= burst.first).then(|| burst.group()),
+                    whole_session: (self.query.op.is_none() && run.first >= streak.first).then(|| streak.group()),
                     ..run
                 }));
             }

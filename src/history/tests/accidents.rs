@@ -389,7 +389,7 @@ fn the_oracle_objects_to_a_return_to_one_moment() {
 }
 
 #[test]
-fn a_pause_splits_a_deletion_and_a_second_undo_changes_nothing() {
+fn idle_time_splits_a_deletion_and_a_second_undo_changes_nothing() {
     let mut s = story(1);
     ["/app", "/app/a", "/app/b"].iter().for_each(|it| s.create(OWNER, it, (b"v".to_vec(), 0), false));
     s.delete(CULPRIT, "/app/a");

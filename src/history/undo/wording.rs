@@ -46,7 +46,7 @@ impl Group {
 
 impl LastAccident {
     /// The choices of the form "everything that one session did". A candidate gets one if its session made further
-    /// changes in the same burst.
+    /// changes in the same streak.
     pub fn session_choices(&self) -> Vec<Group> {
         let mut groups = Vec::new();
         for run in self.accident.iter().chain(&self.choices) {

@@ -72,7 +72,7 @@ impl Members {
 /// Finds one admin port, and learns the other members from it. An `identity` here is what a server reports about itself,
 /// such as its id and its member list.
 fn ask_all<T: DeserializeOwned + Send>(options: &Options, ports: &AdminPorts, route: &str) -> Answers<T> {
-    let (first, identity) = match ports.probe_best(options) {
+    let (first, identity) = match ports.identify_best(options) {
         Ok(found) => found,
         Err(why) => return vec![(None, Err(format!("{why}. {}", crate::OPEN_ADMIN_PORT).into()))],
     };

@@ -1,6 +1,6 @@
-//! The address of an admin port, and the probe that finds out which server is behind it.
+//! The address of an admin port, and the request that finds out which server is behind it.
 //!
-//! Commands often guess the address, so the probe sends no password.
+//! Commands often guess the address, so the request sends no password.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -116,7 +116,7 @@ pub(crate) fn missing_writes(answer: &Value) -> Option<MissingWrites> {
 }
 
 impl Identity {
-    /// Probes the port with `GET /member`, or with ZooKeeper's AdminServer commands if it does not have that path.
+    /// Asks the port with `GET /member`, or with ZooKeeper's AdminServer commands if it does not have that path.
     pub(crate) fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, Error> {
         let route = || match ask::get(Sender::Anonymous, options, admin, "/member")? {
             answer if answer["ready"].is_boolean() => Ok(Identity::of(&answer, options.tls.is_some())),

@@ -1,6 +1,6 @@
 //! Finds the admin ports for a command. They come from `--admin`, or are guessed from the hosts in `--server`.
 //!
-//! Probes need no login, and return the [`Identity`] of the server behind a port.
+//! A request without a login gives the [`Identity`] of the server behind a port.
 
 mod identity;
 mod same_ensemble;
@@ -14,14 +14,14 @@ use ringkeeper_remote::http;
 use ringkeeper_wire::base::PeerAddress;
 pub(crate) use same_ensemble::{check_same_ensemble, check_without_session};
 
-/// The time that a port gets to answer a probe. A member gets the same time to learn of a new session.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The probe timeout for a guessed local port, which may belong to another program.
-const LOCAL_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that a port gets to identify itself. A member gets the same time to learn of a new session.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same time for a guessed local port, which may belong to another program.
+const LOCAL_IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The options for a probe: no login, and a short timeout.
-pub(crate) fn probe_options(options: &Options) -> Options {
-    Options { login: None, connect_timeout: options.connect_timeout.min(PROBE_TIMEOUT), ..options.clone() }
+/// The options for identifying a port: no login, and a short timeout.
+pub(crate) fn anonymous_options(options: &Options) -> Options {
+    Options { login: None, connect_timeout: options.connect_timeout.min(IDENTIFY_TIMEOUT), ..options.clone() }
 }
 
 /// Tries one of ringkeeper's own HTTP routes, and falls back to ZooKeeper's AdminServer `commands`.
@@ -56,7 +56,7 @@ fn local_808n_address(server: &PeerAddress) -> Option<AdminAddress> {
 pub(crate) fn guess(options: &Options, server: &PeerAddress) -> AdminAddress {
     let usual = AdminAddress::with_default_port(&server.host);
     let options =
-        Options { connect_timeout: options.connect_timeout.min(LOCAL_PROBE_TIMEOUT), ..probe_options(options) };
+        Options { connect_timeout: options.connect_timeout.min(LOCAL_IDENTIFY_TIMEOUT), ..anonymous_options(options) };
     let has_client_port =
         |admin: &AdminAddress| Identity::ask(&options, admin).is_ok_and(|it| it.client_ports.contains(&server.port));
     local_808n_address(server).filter(|numbered| !has_client_port(&usual) && has_client_port(numbered)).unwrap_or(usual)
@@ -79,8 +79,8 @@ impl AdminPorts {
 
     /// Identifies the server at `address`. Fails if it does not answer, or if a guessed port does not show that it
     /// belongs to a server in `--server`.
-    pub(crate) fn probe(&self, options: &Options, address: &AdminAddress) -> Result<Identity, Error> {
-        let identity = Identity::ask(&probe_options(options), address)?;
+    pub(crate) fn identify(&self, options: &Options, address: &AdminAddress) -> Result<Identity, Error> {
+        let identity = Identity::ask(&anonymous_options(options), address)?;
         match &identity.client_ports[..] {
             ports if !self.is_guess || options.servers.iter().any(|it| ports.contains(&it.port)) => Ok(identity),
             [port, ..] => Err(Error::Protocol(format!(
@@ -99,12 +99,12 @@ impl AdminPorts {
         if let Some(only) = self.single_explicit_address() {
             return Ok(only.clone());
         }
-        self.probe_best(options).map(|(address, _)| address)
+        self.identify_best(options).map(|(address, _)| address)
     }
 
-    /// As [`AdminPorts::choose`], with the port's identity. A single named port is chosen even if its probe fails.
+    /// As [`AdminPorts::choose`], with the port's identity. A single named port is chosen even if it does not identify itself.
     pub(crate) fn choose_and_identify(&self, options: &Options) -> Result<(AdminAddress, Option<Identity>), String> {
-        match (self.probe_best(options), self.single_explicit_address()) {
+        match (self.identify_best(options), self.single_explicit_address()) {
             (Ok((address, identity)), _) => Ok((address, Some(identity))),
             (Err(_), Some(only)) => Ok((only.clone(), None)),
             (Err(why), None) => Err(why),
@@ -115,11 +115,11 @@ impl AdminPorts {
         self.addresses.first().filter(|_| self.addresses.len() == 1 && !self.is_guess)
     }
 
-    /// Probes the ports with the preferences of [`AdminPorts::choose`]. `is_list_current` identifies ringkeeper.
-    pub(crate) fn probe_best(&self, options: &Options) -> Result<(AdminAddress, Identity), String> {
+    /// Asks the ports with the preferences of [`AdminPorts::choose`]. `is_list_current` identifies ringkeeper.
+    pub(crate) fn identify_best(&self, options: &Options) -> Result<(AdminAddress, Identity), String> {
         let (mut others, mut errors) = (Vec::new(), Vec::new());
         for address in &self.addresses {
-            match self.probe(options, address) {
+            match self.identify(options, address) {
                 Ok(identity) if identity.is_list_current && identity.not_ready_reason.is_none() => {
                     return Ok((address.clone(), identity));
                 }
@@ -132,7 +132,7 @@ impl AdminPorts {
 
     /// Finds the reachable admin ports of the other members in the ensemble of `first`. Ready members come first.
     pub(crate) fn others(&self, options: &Options, first: &AdminAddress) -> Vec<AdminAddress> {
-        let identity = Identity::ask(&probe_options(options), first).unwrap_or_default();
+        let identity = Identity::ask(&anonymous_options(options), first).unwrap_or_default();
         self.others_than(options, first, identity)
     }
 
@@ -149,7 +149,7 @@ impl AdminPorts {
         first: &AdminAddress,
         identity: Identity,
     ) -> Vec<(AdminAddress, Identity)> {
-        let options = &probe_options(options);
+        let options = &anonymous_options(options);
         let Identity { id, list: Some(list), admin_ports, ensemble, .. } = identity else { return Vec::new() };
         // Use the admin address that `first` reports for a member, or else the port of `first` on that member's host.
         let named = list.members.values().filter(|member| Some(member.id) != id).map(|member| {

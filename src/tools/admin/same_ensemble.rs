@@ -9,7 +9,7 @@ use ringkeeper_remote::http;
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::PeerAddress;
 
-use super::{AdminAddress, Identity, PROBE_TIMEOUT, probe_options};
+use super::{AdminAddress, IDENTIFY_TIMEOUT, Identity, anonymous_options};
 use crate::operate::comma_separated;
 use crate::operate::roll::read_member_list;
 use crate::status::ask::is_same;
@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_millis(50);
 /// Checks that the member at `admin` knows the client's session, and returns the ensemble's identity.
 /// Such a member also has every transaction that was committed before the session was created.
 pub(crate) fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Result<Provenance, String> {
-    let (status, options) = (client.status(), &probe_options(client.options()));
+    let (status, options) = (client.status(), &anonymous_options(client.options()));
     let (identity, began) = (Identity::ask(options, admin).map_err(|error| error.to_string())?, Instant::now());
     let server = status.server.as_ref().unwrap_or(&options.servers[0]);
     let ask = || http::request(options, &admin.to_string(), "GET", &format!("/member?session={}", status.session));
@@ -29,7 +29,7 @@ pub(crate) fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Resu
         if has_session {
             return Ok(identity.ensemble);
         }
-        if began.elapsed() > PROBE_TIMEOUT {
+        if began.elapsed() > IDENTIFY_TIMEOUT {
             return Err(format!(
                 "the admin port {admin} ({}) belongs to another ensemble than the server {server}, or lags far behind it; correct \
                  --admin or --server",
@@ -55,7 +55,7 @@ pub(crate) fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Resu
 
 /// The same check for a command that has no session. Opens a temporary session if possible.
 pub(crate) fn check_without_session(options: &Options, admin: &AdminAddress) -> Result<Provenance, String> {
-    let options = &Options { chroot: String::new(), ..probe_options(options) };
+    let options = &Options { chroot: String::new(), ..anonymous_options(options) };
     match Client::connect_in_order(options) {
         Ok(client) => check_same_ensemble(&client, admin),
         Err(why) => check_address(

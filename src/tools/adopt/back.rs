@@ -20,10 +20,10 @@ use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::Zxid;
 
 use super::account::Account;
+use super::client_port::{ClientPort, Quorum};
 use super::host::{
     Host, copy_epochs_and_owner, copy_owner, remove, set_aside, unused_timestamp_suffix, with_suffix, write,
 };
-use super::probe::{Probe, Quorum};
 use super::process::Launch;
 use super::record::Phase;
 use super::units::{self, IGNORE_DEPENDENCIES, RINGKEEPER_UNIT, systemctl};
@@ -63,7 +63,7 @@ pub(super) fn back(host: &mut Host) -> Outcome {
     for unit in units::dependents(RINGKEEPER_UNIT) {
         outln!("{unit} still depends on {RINGKEEPER_UNIT}.service: change that dependency to Apache's unit.");
     }
-    let mode = Probe::new(&host.apache.config, &host.args.member)?
+    let mode = ClientPort::new(&host.apache.config, &host.args.member)?
         .await_serving(|| host.apache_process(), host.record.zxid.map(Zxid), quorum)
         .map_err(|why| {
             format!("the data is back in Apache's directories, but Apache does not serve: {why}. See Apache's log")

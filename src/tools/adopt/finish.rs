@@ -19,11 +19,11 @@ use ringkeeper_wire::base::Zxid;
 
 use super::account::Account;
 use super::claims::is_ringkeeper_entry;
+use super::client_port::{ClientPort, Quorum};
 use super::copies::{Copies, read_config};
 use super::disks::{self, is_inside, resolved};
 use super::host::{await_ok_to_stop, lock_record, output, server_using_data_dir, write, write_as};
 use super::installation::has_three_or_more_voters;
-use super::probe::{Probe, Quorum};
 use super::process::{Launch, Process};
 use super::record::{self, Phase, Record};
 use super::units::{self, IGNORE_DEPENDENCIES, RINGKEEPER_UNIT, RINGKEEPER_USER, systemctl};
@@ -224,10 +224,10 @@ impl Finish {
             systemctl(&["enable", "--now", RINGKEEPER_UNIT])?;
         }
         configured?;
-        let probe = Probe::new(&config, &self.args.member)?;
-        match probe.await_serving(running_server, self.record.zxid.map(Zxid), Quorum::MayBeMissing) {
+        let port = ClientPort::new(&config, &self.args.member)?;
+        match port.await_serving(running_server, self.record.zxid.map(Zxid), Quorum::MayBeMissing) {
             // `Ok(None)`: the server runs, but it could not be confirmed to serve.
-            Ok(None) if matches!(probe.ask(), Answer::NotServing) => Err("ringkeeper has no leader yet".into()),
+            Ok(None) if matches!(port.ask(), Answer::NotServing) => Err("ringkeeper has no leader yet".into()),
             Ok(_) => Ok(()),
             Err(why) => Err(format!("ringkeeper does not serve: {why}. See `journalctl -u {RINGKEEPER_UNIT}`").into()),
         }

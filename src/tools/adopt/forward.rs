@@ -16,9 +16,9 @@ use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::Zxid;
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::client_port::{ClientPort, Quorum, poll_until};
 use super::host::{Host, copy_epochs_and_owner, output, set_aside, unused_timestamp_suffix, write};
 use super::installation::client_port;
-use super::probe::{Probe, Quorum, poll_until};
 use super::process::{is_same_file, listeners};
 use super::record::Phase;
 use super::units::{self, ApacheUnit, RINGKEEPER_UNIT, RINGKEEPER_USER, systemctl};
@@ -87,10 +87,10 @@ fn record_apache_state(host: &mut Host) -> Result<(), String> {
         record.zxid = None;
         record.requires_login = !apache.config.auth.enforce_auth_schemes.is_empty();
     }
-    let probe = Probe::new(&apache.config, &args.member)?;
-    if let Some(Answer::Serving { zxid, .. }) = apache.process.map(|_| probe.ask()) {
+    let port = ClientPort::new(&apache.config, &args.member)?;
+    if let Some(Answer::Serving { zxid, .. }) = apache.process.map(|_| port.ask()) {
         record.zxid = Some(zxid.0);
-        record.requires_login = probe.requires_login().unwrap_or(record.requires_login);
+        record.requires_login = port.requires_login().unwrap_or(record.requires_login);
     }
     record.save(&args.config_dir)
 }
@@ -312,14 +312,14 @@ pub(super) fn start(host: &mut Host, quorum: Quorum) -> Outcome {
     if units::has_systemd() || host.ringkeeper_process().is_none() {
         systemctl(&["enable", "--now", RINGKEEPER_UNIT])?;
     }
-    let probe = Probe::new(&config, &host.args.member)?;
-    let mode = probe
+    let port = ClientPort::new(&config, &host.args.member)?;
+    let mode = port
         .await_serving(|| host.ringkeeper_process(), host.record.zxid.map(Zxid), quorum)
         .map_err(|why| format!("ringkeeper does not serve: {why}. See `journalctl -u {RINGKEEPER_UNIT}`"))?;
     let Some(mode) = mode else { return Ok(()) };
     // If Apache refused anonymous clients, verify that ringkeeper does too. `Some(None)` means that the test connection
     // gave no clear answer.
-    match host.record.requires_login.then(|| probe.requires_login()) {
+    match host.record.requires_login.then(|| port.requires_login()) {
         Some(Some(false)) => {
             units::stop_and_block_ringkeeper()?;
             return Err("ringkeeper let an anonymous client in, unlike Apache, and has been stopped".to_owned().into());

@@ -11,8 +11,8 @@ use ringkeeper_config::{
     Config, Machine, Outside, Place, Request, Role, Setting, assemble, properties, replace_settings, value_in,
 };
 
+use super::client_port::ClientPort;
 use super::flags::{Flags, absolute_file};
-use super::probe::Probe;
 use super::process::{Launch, Process};
 use super::version::{HOST_VERIFICATION_KEY, Version};
 use super::{AdoptArgs, absolute, at, quoted};
@@ -97,7 +97,8 @@ impl Installation {
         };
         let config = config.map_err(|error| CommandError::from(error).with_exit_code(1))?;
         if let Some((process, launch)) = process.zip(launch.as_mut()) {
-            launch.version = process.jar_version().or_else(|| Probe::new(&config, "").ok()?.version()).or(last_version);
+            launch.version =
+                process.jar_version().or_else(|| ClientPort::new(&config, "").ok()?.version()).or(last_version);
         }
         let data_dir = absolute(&config.journal.data_dir);
         let log_dir = absolute(&config.journal.data_log_dir);

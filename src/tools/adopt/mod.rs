@@ -16,7 +16,7 @@
 //! disks.rs         chooses the data directories
 //! claims.rs        checks that nothing else uses those directories or the unit
 //! rehearsal.rs     runs a trial import
-//! probe.rs         queries the server on the client port
+//! client_port.rs   queries the server on the client port
 //! units.rs         manages the systemd units
 //! stand_in.rs      replaces Apache's unit
 //! account.rs       looks up Unix users and their permissions
@@ -27,6 +27,7 @@
 mod account;
 mod back;
 mod claims;
+mod client_port;
 mod copies;
 mod disks;
 mod finish;
@@ -35,7 +36,6 @@ mod forward;
 mod host;
 mod installation;
 mod plan;
-mod probe;
 mod process;
 mod record;
 mod rehearsal;
@@ -122,7 +122,7 @@ pub fn run(args: &AdoptArgs) -> Outcome {
         Step::Prepare => forward::prepare,
         Step::Move => forward::move_member,
         Step::Stop => forward::stop,
-        Step::Start => |host| forward::start(host, probe::Quorum::MayBeMissing),
+        Step::Start => |host| forward::start(host, client_port::Quorum::MayBeMissing),
         Step::Back => back::back,
         Step::Finish => return finish::finish(args).or_code("RK1605"),
     };

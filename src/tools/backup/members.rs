@@ -335,7 +335,7 @@ impl Members {
     fn ask_given(&self, address: &AdminAddress) -> Result<Member, Fault> {
         // A guessed port may belong to another program. Identify it without a login before sending the password.
         if self.ports.is_guess {
-            self.ports.probe(&self.options, address).map_err(|error| Fault {
+            self.ports.identify(&self.options, address).map_err(|error| Fault {
                 is_unreachable: true,
                 ..Fault::of(&error, format!("{error} (name the admin port with --admin)"))
             })?;

@@ -51,7 +51,7 @@ pub(super) fn write(
     conflicts: Conflicts,
 ) -> Outcome<BTreeSet<String>> {
     use ErrorCode::{BadArguments, BadVersion, NoNode, NodeExists, NotEmpty, QuotaExceeded};
-    // Several transactions could fail halfway, so first probe whether the access rules allow every write.
+    // Several transactions could fail halfway, so first test whether the access rules allow every write.
     if count(&steps) > 1
         && let Some(step) = preflight::first_refused(client, &steps)
     {

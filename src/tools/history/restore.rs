@@ -14,7 +14,7 @@ use ringkeeper_wire::base::ErrorCode;
 use super::apply::{self, Conflicts};
 use super::preview;
 use super::source::unchanged;
-use crate::admin::{AdminPorts, Identity, check_same_ensemble, probe_options};
+use crate::admin::{AdminPorts, Identity, anonymous_options, check_same_ensemble};
 use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::comma_separated;
 use crate::shell::args::CommonFlags;
@@ -67,7 +67,7 @@ fn check_ensemble(
     is_server_named: bool,
 ) -> Outcome<Option<Provenance>> {
     let serving = ports.choose(options).and_then(|admin| {
-        match Identity::ask(&probe_options(options), &admin).map_err(|error| error.to_string())?.not_ready_reason {
+        match Identity::ask(&anonymous_options(options), &admin).map_err(|error| error.to_string())?.not_ready_reason {
             Some(why) => Err(format!("the member at {admin} does not serve: {why}")),
             None => Ok(admin),
         }

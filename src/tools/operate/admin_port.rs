@@ -35,7 +35,7 @@ impl AdminPort {
         Ok(others.into_iter().map(move |server| request(&options, &server.to_string(), method, target)))
     }
 
-    /// Asks the ports of a list in `--admin` one by one, as the iterator advances. Ports that do not answer a probe are
+    /// Asks the ports of a list in `--admin` one by one, as the iterator advances. Ports that do not identify themselves are
     /// reported and skipped. Errors: no port answers.
     pub(super) fn ask_each(
         &self,
@@ -74,7 +74,7 @@ fn guess_first(options: &Options) -> Result<String, String> {
 fn answering(options: &Options, list: &str) -> Result<Vec<String>, String> {
     let (ports, mut found) = (AdminPorts::new(options, Some(list))?, Vec::new());
     for address in &ports.addresses {
-        match ports.probe(options, address) {
+        match ports.identify(options, address) {
             Ok(_) => found.push(address.to_string()),
             Err(why) => errln!("Skipping a member: {why}"),
         }

@@ -1,6 +1,7 @@
 //! `ringkeeper recover`: rebuilds an ensemble that has permanently lost its quorum.
 //!
-//! The operator runs it on each survivor, which must be stopped. The survivor with the newest data becomes the founder.
+//! The operator runs it on each survivor, which must be stopped. The survivor with the newest data becomes the *founder*,
+//! an ensemble of one.
 //! It starts with the data of `--backup` instead, if that is newer still.
 //! The other survivors set their data aside. The command first only shows this plan. With `--confirm`, it carries out
 //! this member's part.
@@ -55,7 +56,7 @@ pub struct RecoverArgs {
 }
 
 /// How long a member has to answer, to count as running.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub fn recover(args: &RecoverArgs) -> Outcome {
     run(args).or_code("RK6001")
@@ -163,7 +164,7 @@ fn plan_name(survivors: &[Survivor], lost: &BTreeSet<ServerId>, used: Option<&Ba
 fn check_stopped<'a>(members: impl IntoIterator<Item = &'a Member>) -> Outcome {
     let accepts_connections = |address: &PeerAddress| {
         let mut found = (address.host.as_str(), address.port).to_socket_addrs().into_iter().flatten();
-        found.any(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
+        found.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
     };
     for member in members {
         let doing = format!("making sure that server {} is not running", member.id);

@@ -20,7 +20,7 @@ use super::context::Shell;
 use super::failure::Kind;
 use super::output::note;
 use super::paths::within;
-use crate::admin::{AdminAddress, AdminPorts, Identity, probe_options};
+use crate::admin::{AdminAddress, AdminPorts, Identity, anonymous_options};
 use crate::error::Outcome;
 
 /// A client of the ensemble. `users` and `kinds` are empty if the data comes from four-letter words.
@@ -150,7 +150,7 @@ impl ServerInfo {
     /// address, and the metrics as `mntr` would print them. Only the first port gets the user's login.
     pub(super) fn monitor(&self) -> Option<Partial<(String, String)>> {
         let (options, admin) = self.console.as_ref()?;
-        let (first, anonymous) = (AdminAddress::parse(admin).ok()?, probe_options(options));
+        let (first, anonymous) = (AdminAddress::parse(admin).ok()?, anonymous_options(options));
         let others = AdminPorts::new(options, self.admin_list.as_deref()).ok()?.others(options, &first);
         let ask = |options, admin: &AdminAddress| {
             let figures = http::request_logged_in(options, &admin.to_string(), "GET", "/commands/monitor").ok()?;

@@ -231,7 +231,7 @@ impl Discovery<'_> {
         Server { id, address: Some(seed.address.clone()), is_port_unknown: false, srvr: seed.srvr.clone(), admin }
     }
 
-    /// Finds a member's admin port: among those already probed, else as another member reports it, else by guessing.
+    /// Finds a member's admin port: among those already identified, else as another member reports it, else by guessing.
     fn admin_of_member(&self, member: &Member, list: &View) -> Result<Admin, String> {
         if let Some((address, identity)) = self.identities().find(|(_, identity)| identity.is_member(member)) {
             return Ok(Admin::ask(self.options, address, identity));

@@ -26,11 +26,11 @@ fn a_repair_or_a_second_mistake_is_a_second_candidate() {
         },
     ];
     for write in writes {
-        for (second, pause_ms) in [(OWNER, 0), (CULPRIT, 0), (OWNER, 3000), (CULPRIT, 5 * 3_600_000)] {
+        for (second, idle_ms) in [(OWNER, 0), (CULPRIT, 0), (OWNER, 3000), (CULPRIT, 5 * 3_600_000)] {
             let mut s = built();
             write(&mut s, CULPRIT);
             assert_eq!(meant(&s, None), Ok(CULPRIT));
-            s.server.time += pause_ms;
+            s.server.time += idle_ms;
             write(&mut s, second);
             assert_eq!(meant(&s, None), Err(vec![second, CULPRIT]));
         }

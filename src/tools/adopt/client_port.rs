@@ -32,7 +32,7 @@ pub(super) enum Quorum {
     MayBeMissing,
 }
 
-pub(super) struct Probe<'a> {
+pub(super) struct ClientPort<'a> {
     config: &'a Config,
     options: Options,
 }
@@ -56,10 +56,10 @@ fn options_from_environment(server: &str) -> Option<Options> {
     ConnectArgs::from_arg_matches(&matches).ok()?.options().ok()
 }
 
-impl Probe<'_> {
-    /// If the server has only a TLS port, the probe connects to `member` with the operator's key store and trust store.
-    /// If the operator has set none, the probe uses the server's own stores.
-    pub(super) fn new<'a>(config: &'a Config, member: &str) -> Result<Probe<'a>, String> {
+impl ClientPort<'_> {
+    /// If the server has only a TLS port, this command connects to `member` with the operator's key store and trust store.
+    /// If the operator has set none, this command uses the server's own stores.
+    pub(super) fn new<'a>(config: &'a Config, member: &str) -> Result<ClientPort<'a>, String> {
         let port = client_port(config).ok_or("the server has no client port")?;
         let mut options = Options::new(&local_address(port).to_string())?;
         if config.client.client_addr.is_none() {
@@ -68,7 +68,7 @@ impl Probe<'_> {
                 None => options.tls = client_with_server_stores(&config.client.secure.tls).ok().flatten(),
             }
         }
-        Ok(Probe { config, options: Options { login: None, connect_timeout: CONNECT_TIMEOUT, ..options } })
+        Ok(ClientPort { config, options: Options { login: None, connect_timeout: CONNECT_TIMEOUT, ..options } })
     }
 
     pub(super) fn ask(&self) -> Answer {
@@ -110,9 +110,9 @@ impl Probe<'_> {
         let started_at = Instant::now();
         let mut answer = Answer::NotServing;
         let may_lack_quorum = quorum == Quorum::MayBeMissing && self.config.ensemble.is_some();
-        // A TLS-only server may reject the probe's certificate, and then never answers. If `zxid` is `None`, the
-        // previous server did not answer the probe either. In that case, a missing answer is not a failure.
-        let may_reject_probe = self.config.client.client_addr.is_none() && zxid.is_none();
+        // A TLS-only server may reject this command's certificate, and then never answers. If `zxid` is `None`, the
+        // previous server did not answer this command either. In that case, a missing answer is not a failure.
+        let may_reject_query = self.config.client.client_addr.is_none() && zxid.is_none();
         let is_decided = poll_until(START_TIMEOUT, || {
             answer = self.ask();
             process.has_exited()
@@ -122,7 +122,7 @@ impl Probe<'_> {
                         zxid.is_none_or(|it| *current_zxid >= it || it.counter() == 0)
                     }
                     Answer::NotServing => may_lack_quorum && started_at.elapsed() > GRACE_PERIOD,
-                    Answer::Silent(_) => may_reject_probe && started_at.elapsed() > GRACE_PERIOD,
+                    Answer::Silent(_) => may_reject_query && started_at.elapsed() > GRACE_PERIOD,
                 }
         });
         let why = match answer {
