@@ -26,10 +26,10 @@ const CLICKHOUSE_REFUSAL_VERSION: i32 = 42;
 #[derive(Clone, Copy, Default)]
 pub struct AddressOrder {
     /// Shuffles the addresses, as Java's client does. A client keeps its seed, so that its retries reach every address.
-    pub seed: Option<u64>,
+    pub(crate) seed: Option<u64>,
     /// Counts the passes over the server list. One name may resolve to all members, so each pass starts at another
     /// address.
-    pub round: usize,
+    pub(crate) round: usize,
 }
 
 impl AddressOrder {

@@ -12,6 +12,8 @@
 //!   words.rs      four-letter words                 watches.rs   the watches to set again
 //!   diagnosis.rs  why a server refuses a session    driver.rs    the thread
 //!   error.rs      errors                            listener.rs  the thread that delivers events
+//!   kerberos.rs   tickets for a login               clock.rs     the clock of the session's deadlines
+//!   extensions.rs operations that Apache lacks
 //! ```
 //!
 //! Recipes such as locks, and terminal output, are in the `tools` crate.

@@ -1,4 +1,6 @@
 //! The commands of the binary. Each has a module here, with its flags and its work.
+//!
+//! The commands share `error` (how a failure is printed), `admin` (which admin port to ask) and `table`.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
