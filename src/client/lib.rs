@@ -12,7 +12,7 @@
 //!   words.rs      four-letter words                 watches.rs   the watches to set again
 //!   diagnosis.rs  why a server refuses a session    driver.rs    the thread
 //!   error.rs      errors                            listener.rs  the thread that delivers events
-//!   kerberos.rs   tickets for a login               clock.rs     the clock of the session's deadlines
+//!   kerberos.rs   tickets for a login               clock.rs     the clock of a session
 //!   extensions.rs operations that Apache lacks
 //! ```
 //!

@@ -57,7 +57,7 @@ pub enum Event {
 }
 
 /// A server's answer to the handshake.
-pub struct ConnectResponse {
+pub(crate) struct ConnectResponse {
     timeout_ms: i32,
     session: SessionId,
     password: Vec<u8>,
@@ -65,7 +65,7 @@ pub struct ConnectResponse {
 }
 
 impl ConnectResponse {
-    pub fn decode(payload: &[u8]) -> Result<ConnectResponse, Malformed> {
+    pub(crate) fn decode(payload: &[u8]) -> Result<ConnectResponse, Malformed> {
         let mut r = Reader::new(payload);
         // Skip the protocol version.
         r.i32()?;

@@ -1,8 +1,8 @@
 //! The console's Activity page: recent changes, hot paths and slow requests.
 //!
-//! One task makes a *collection* of samples from all shards four times a second, while any browser keeps asking. A shard
-//! records the first few requests of each collection, and counts all of them. So a quiet server shows every request, and on
-//! a busy server each sample stands for many.
+//! One task makes a *collection* of samples from all shards four times a second, while any browser keeps asking.
+//! A shard records the first few requests of each collection, and counts all of them.
+//! So a quiet server shows every request, and on a busy server each sample stands for many.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -64,8 +64,8 @@ impl Sample {
 }
 
 impl Activity {
-    /// Adds a collection that lasted `seconds`. `previous_counts` holds the reads and changes that each shard had counted a
-    /// collection ago.
+    /// Adds a collection that lasted `seconds`. `previous_counts` holds the reads and changes that each shard had
+    /// counted at the previous collection.
     fn add_collection(&mut self, shards: Vec<(WallMs, Samples)>, previous_counts: &[[u64; 2]], seconds: f64) {
         let mut collection = Collection { seconds, ..Collection::default() };
         for ((at, samples), [reads, changes]) in shards.into_iter().zip(previous_counts) {

@@ -148,7 +148,7 @@ impl Findings {
 
     fn check_kdc(&mut self, config: &Config) {
         match kerberos::fetch_ticket(config) {
-            Ok(Some(service)) => self.facts.push(format!("Kerberos: the KDC has issued a ticket for {service}")),
+            Ok(Some(service)) => self.facts.push(format!("{KDC_FACT} has issued a ticket for {service}")),
             Ok(None) => {
                 self.facts.push("no KDC was asked, because this server logs in to no member by Kerberos".to_owned())
             }
@@ -231,6 +231,10 @@ impl Findings {
     }
 }
 
+// `adopt` runs `check-config` as the server's user, in another process, and looks for these words in its report.
+pub(crate) const KDC_FACT: &str = "Kerberos: the KDC";
+pub(crate) const LOGINS_WOULD_FAIL: &str = "Kerberos logins would fail";
+
 const CANNOT_WRITE: &str = "this user cannot write to";
 
 pub(crate) fn without_admin_port(config: &Config) -> Option<String> {
@@ -307,7 +311,7 @@ pub fn run(args: &CheckArgs, request: &Request, topology: &Topology) -> u8 {
     remarks.extend(config.refusals.iter().map(|refusal| format!("refused: {refusal}")));
     remarks.push(what_was_read(request, &machine.0.borrow()));
     let (verdict, code) = match findings.errors.is_empty() && config.refusals.is_empty() {
-        true if !findings.login_errors.is_empty() => ("Kerberos logins would fail", 2),
+        true if !findings.login_errors.is_empty() => (LOGINS_WOULD_FAIL, 2),
         true if args.strict && has_warnings => ("a server would start, but --strict allows no warning", 2),
         true => ("a server would start", 0),
         false => ("a server would not start", 2),

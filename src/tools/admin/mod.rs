@@ -102,7 +102,7 @@ impl AdminPorts {
         self.identify_best(options).map(|(address, _)| address)
     }
 
-    /// As [`AdminPorts::choose`], with the port's identity. A single named port is chosen even if it does not identify itself.
+    /// As [`AdminPorts::choose`], with the port's identity. A single named port is chosen even if it gives none.
     pub(crate) fn choose_and_identify(&self, options: &Options) -> Result<(AdminAddress, Option<Identity>), String> {
         match (self.identify_best(options), self.single_explicit_address()) {
             (Ok((address, identity)), _) => Ok((address, Some(identity))),

@@ -57,8 +57,8 @@ fn options_from_environment(server: &str) -> Option<Options> {
 }
 
 impl ClientPort<'_> {
-    /// If the server has only a TLS port, this command connects to `member` with the operator's key store and trust store.
-    /// If the operator has set none, this command uses the server's own stores.
+    /// If the server has only a TLS port, this command connects to `member` with the operator's key store and trust
+    /// store. If the operator has set none, this command uses the server's own stores.
     pub(super) fn new<'a>(config: &'a Config, member: &str) -> Result<ClientPort<'a>, String> {
         let port = client_port(config).ok_or("the server has no client port")?;
         let mut options = Options::new(&local_address(port).to_string())?;

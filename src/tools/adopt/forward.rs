@@ -149,7 +149,7 @@ fn configure_unit_and_check(host: &Host) -> Outcome {
                     .map_err(|why| CommandError::from_server(units::failed_check_message(&host.args, &why)))?;
                 report
                     .lines()
-                    .filter_map(|it| it.strip_prefix("# Kerberos: the KDC"))
+                    .filter_map(|it| it.strip_prefix("# ")?.strip_prefix(crate::check::KDC_FACT))
                     .for_each(|it| outln!("The KDC{it}."));
             }
             rehearsal::run_trial_import(host, &config, &settings)?;

@@ -232,7 +232,7 @@ pub(super) fn failed_check_message(args: &AdoptArgs, report: &str) -> String {
     let remarks = Vec::from_iter(report.lines().filter(|line| !line.contains("  # ") && !line.ends_with(&live_keys)));
     format!(
         "ringkeeper's unit would not {} with {}:\n{}",
-        if report.contains("# Kerberos logins would fail") { "work" } else { "start" },
+        if report.contains(&format!("# {}", crate::check::LOGINS_WOULD_FAIL)) { "work" } else { "start" },
         args.zoo_cfg().display(),
         remarks.join("\n")
     )
