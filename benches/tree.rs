@@ -92,7 +92,7 @@ fn shard(c: &mut Criterion) {
     let settings = Settings::defaults(ShardId(0), 1, 2000);
     let mut shard = Shard::new(settings, world.tree.replicate(), Zxid(world.zxid), now.mono);
     let mut out = Effects::default();
-    let conn = shard.on_accept("127.0.0.1:4000".parse().unwrap(), now, &mut out);
+    let conn = shard.on_accept("127.0.0.1:4000".parse().unwrap(), now);
     let mut hello = Vec::new();
     framed(&mut hello, |w| {
         [0, 0, 0, 30_000, 0, 0].into_iter().for_each(|word| w.i32(word));

@@ -160,7 +160,7 @@ impl Rig {
 
     /// Sends a ConnectRequest, and grants the session in place of a replica.
     fn connect(&mut self, abuse: Option<Abuse>, zxid: Zxid) {
-        let conn = self.shard.on_accept("127.0.0.1:4000".parse().expect("an address"), NOW, &mut self.out);
+        let conn = self.shard.on_accept("127.0.0.1:4000".parse().expect("an address"), NOW);
         let mut hello = Vec::new();
         framed(&mut hello, |w| {
             w.i32(0);

@@ -109,7 +109,8 @@ impl Rig {
                 DiskEffect::PrepareSegment { segment, bytes, recycle } => {
                     self.disk.prepare(Preparing { segment, bytes, recycle }).unwrap();
                 }
-                DiskEffect::CheckSnapshot(_) => {}
+                DiskEffect::CheckSnapshot(_) | DiskEffect::Preserve(_) | DiskEffect::Measure(_) => {}
+                DiskEffect::Rewind(_) => unreachable!("only a member rewinds"),
                 DiskEffect::DeleteSegment(segment) => self.disk.delete_segment(segment),
                 DiskEffect::DeleteSnapshot(zxid) => self.disk.delete_snapshot(zxid),
                 DiskEffect::LinkDamaged { .. } | DiskEffect::SetAsideHistory { .. } | DiskEffect::CancelReplacement => {

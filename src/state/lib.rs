@@ -9,6 +9,7 @@ pub mod listings;
 pub mod mail;
 mod names;
 pub mod prep;
+pub mod room;
 pub mod session;
 pub mod snapshot;
 pub mod tree;

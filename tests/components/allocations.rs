@@ -79,10 +79,10 @@ impl Rig {
             };
             tree.apply(&header, &txn, &mut Changes::new()).unwrap();
         }
-        let mut shard = Shard::new(Settings::defaults(SHARD, 1, 2000), tree.replicate(), zxid, now.mono);
-        shard.sample_requests();
+        let settings = Settings { samples_requests: true, ..Settings::defaults(SHARD, 1, 2000) };
+        let mut shard = Shard::new(settings, tree.replicate(), zxid, now.mono);
         let mut out = Effects::default();
-        let conn = shard.on_accept("127.0.0.1:4000".parse().unwrap(), now, &mut out);
+        let conn = shard.on_accept("127.0.0.1:4000".parse().unwrap(), now);
         let mut rig = Rig { shard, out, now, conn };
         rig.hear(&wire::handshake());
         let kind = AnswerKind::Granted { session: SessionId(0x0100_0000_0000_0001), timeout_ms: 10_000 };

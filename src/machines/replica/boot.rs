@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ringkeeper_state::journal::{DiskEffect, JournalPosition, SegmentId};
+use ringkeeper_state::journal::{DiskEffect, JournalPosition, JournalProgress, SegmentId};
 use ringkeeper_state::tree::looks_like_ttl;
 use ringkeeper_wire::base::{Epoch, Now, Zxid};
 use ringkeeper_wire::marks::mark;
@@ -13,12 +13,11 @@ use ringkeeper_wire::marks::mark;
 use super::core::{Core, SnapshotsOnDisk, Unreadable};
 use super::member::{Member, Turn};
 use super::recovery::{
-    BootError, BootMedia, CheckedEpochs, CommitsOnDisk, EpochDamage, Epochs, Inventory, JournalProgress, Rebuilt,
-    State, check_epochs, highest_known_epochs, may_lack_overlap_segment, rebuild, tree_rules, verify_epochs,
-    verify_journal,
+    BootError, BootMedia, CheckedEpochs, CommitsOnDisk, EpochDamage, Epochs, Inventory, Rebuilt, State, check_epochs,
+    highest_known_epochs, may_lack_overlap_segment, rebuild, tree_rules, verify_epochs, verify_journal,
 };
 use super::restored_epoch::is_prepared;
-use super::{Effects, Replica, ReplicaSettings, Settings};
+use super::{Effects, Replica, Settings};
 
 /// A replica that has read its data, and the facts that its driver needs.
 pub struct Booted {
@@ -33,18 +32,6 @@ pub struct Booted {
     /// starts empty, and neither writes nor votes until a leader has sent it the data. After that, the unreadable files
     /// are set aside.
     pub damaged: Option<String>,
-}
-
-/// Like [`boot`], but also applies the settings that are not part of [`Settings`].
-pub fn boot_with(media: &dyn BootMedia, settings: &ReplicaSettings, seed: u64, now: Now) -> Result<Booted, BootError> {
-    let mut booted = boot(media, settings.base.clone(), seed, now)?;
-    // Allow truncating the journal in place. Callers of plain `boot` get a new snapshot instead.
-    booted.replica.core.storage.can_rewind = true;
-    if let Some(member) = &mut booted.replica.member {
-        member.tune(settings);
-    }
-    booted.replica.apply_live_settings(settings);
-    Ok(booted)
 }
 
 /// Rebuilds a replica from `media`, or starts an empty one if there is nothing.
@@ -119,7 +106,9 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
         );
     }
     core.disk().write_next_batch(now, &mut effects);
-    Ok(Booted { replica: Replica { core, member }, effects, replayed, torn, damaged })
+    let mut replica = Replica { core, member };
+    replica.take_live_settings();
+    Ok(Booted { replica, effects, replayed, torn, damaged })
 }
 
 /// The state and the epochs that a server starts with.

@@ -22,7 +22,6 @@ mod member;
 mod peer_io;
 mod recovery;
 mod restored_epoch;
-pub mod room;
 mod settings;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -30,14 +29,13 @@ pub mod testing;
 mod tests;
 mod writers;
 
-pub use self::core::truncation::{RewindOrder, Rewound};
 use core::Core;
 pub use core::{EndAt, RecoveryPoints, StartTimes, TreeLimit};
 pub use restored_epoch::{prepared_zxid, restored_epoch};
 
 pub use backup::{RestoreLimits, SnapshotTicket};
-pub use boot::{Booted, boot, boot_with};
-pub use effects::{Effects, Halt, Reload};
+pub use boot::{Booted, boot};
+pub use effects::{Effects, Halt, ReadEffect, ReadNews, Reload};
 pub use end_session::{Ending, HolderWait};
 pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
 pub use guard::{Guard, GuardSettings, GuardedNews};
@@ -45,22 +43,22 @@ pub use member::Stance;
 use member::{Member, Turn};
 pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
-    BackupFacts, BootError, BootMedia, CheckedEpochs, EpochEnds, EpochError, Epochs, Inventory, JournalProgress,
-    NewEnsemble, NoMedia, NoRecovery, REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect,
-    StretchNews, StretchOrder, Survivor, check_epochs, check_old_purge, plan_recovery, rebuild, reload, tree_rules,
-    verify_epochs, verify_journal,
+    BackupFacts, BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, NewEnsemble, NoMedia, NoRecovery,
+    REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect, StretchNews, StretchOrder, Survivor,
+    check_epochs, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
 };
-use ringkeeper_state::journal::DiskNews;
+pub use ringkeeper_state::journal::JournalProgress;
+use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_state::mail::metrics::Metrics;
 use ringkeeper_state::mail::{HostFacts, MissingWrites, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
+use ringkeeper_state::room::{Room, RoomNews};
 use ringkeeper_state::session::{Secret, SecretBytes};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::request;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use ringkeeper_zab::card::Key;
-use room::{Room, RoomNews};
-pub use settings::{ApacheLimits, ReaperSettings, ReplicaSettings, Settings, SnapshotSettings};
+pub use settings::{ApacheLimits, ReaperSettings, Settings, SnapshotSettings};
 
 /// The error when a standalone server is asked for something that only members do.
 const STANDALONE: &str = "this server is standalone, and has no peers";
@@ -112,24 +110,22 @@ impl Replica {
     }
 
     /// Applies the settings that can change while the server runs.
-    pub fn apply_settings(&mut self, settings: ReplicaSettings, now: Now) {
-        self.apply_live_settings(&settings);
-        self.core.retune(settings.base, now);
+    pub fn apply_settings(&mut self, settings: Settings, now: Now) {
+        self.core.retune(settings, now);
+        self.take_live_settings();
     }
 
-    fn apply_live_settings(&mut self, settings: &ReplicaSettings) {
-        self.set_tree_limit(settings.tree_limit);
-        self.core.storage.snapshots.space.keeps_files = !settings.purges_when_full;
-        self.core.storage.snapshots.waits_for_bytes = settings.snapshots_by_bytes;
-        self.spare_history(settings.spares_history);
-    }
-
-    fn set_tree_limit(&mut self, limit: TreeLimit) {
-        self.core.capacity.set_limit(&self.core.settings, limit);
+    /// Passes the settings that can change to the parts that use them.
+    fn take_live_settings(&mut self) {
+        let Core { settings, capacity, storage, .. } = &mut self.core;
+        capacity.set_limit(settings, settings.tree_limit);
+        storage.snapshots.space.keeps_files = !settings.purges_when_full;
+        storage.snapshots.waits_for_bytes = settings.snapshots_by_bytes;
         if let Some(member) = &mut self.member {
             // The transactions cached for learners may use a quarter as much memory as the tree.
-            member.limit_committed_log(limit.bytes / 4);
+            member.limit_committed_log(settings.tree_limit.bytes / 4);
         }
+        self.spare_history(self.core.settings.spares_history);
     }
 
     /// Call after the last event of a turn. Writes the queued records as one batch.
@@ -146,11 +142,11 @@ impl Replica {
     /// measurements.
     #[inline]
     fn add_disk_requests(&mut self, out: &mut Effects) {
-        if let Some(order) = self.take_rewind() {
-            out.rewind = Some(order);
-        }
         if let Some(order) = self.core.storage.snapshots.space.meter.take_request() {
-            out.room = Some(order);
+            out.disk.push(DiskEffect::Measure(order));
+        }
+        if let Some(order) = self.take_rewind() {
+            out.disk.push(DiskEffect::Rewind(Box::new(order)));
         }
     }
 
@@ -166,11 +162,16 @@ impl Replica {
         self.add_disk_requests(out);
     }
 
-    /// Handles the result of a [`DiskEffect`](ringkeeper_state::journal::DiskEffect).
+    /// Handles the result of a [`DiskEffect`].
     pub fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects) {
         match (news, &mut self.member) {
             (DiskNews::Landed(batch), Some(member)) => {
                 member.on_batch_durable(batch, &mut Turn { core: &mut self.core, now, out });
+            }
+            // What these two make necessary is requested at the end of the turn.
+            (DiskNews::Room(news), _) => return self.on_room(news, now, out),
+            (DiskNews::Rewound(outcome), Some(member)) => {
+                return member.on_rewound(outcome, &mut Turn { core: &mut self.core, now, out });
             }
             (news, _) => self.core.on_disk(news, now, out),
         }
@@ -197,7 +198,7 @@ impl Replica {
     }
 
     /// Handles a measurement of the free disk space, or a write that failed for lack of space.
-    pub fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
+    fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
         match &mut self.member {
             None => {
                 self.core.disk().on_room(news, now);
@@ -309,7 +310,7 @@ impl Replica {
     /// Handles an event on the connections to other members.
     ///
     /// # Panics
-    /// On a standalone server. The same applies to [`Replica::on_stretch`] and [`Replica::on_reloaded`].
+    /// On a standalone server. The same applies to [`Replica::on_read`].
     pub fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut Effects) {
         self.member.as_mut().expect(STANDALONE).on_peer(news, &mut Turn { core: &mut self.core, now, out });
     }
@@ -321,25 +322,13 @@ impl Replica {
         }
     }
 
-    /// Handles the result of reading a range of the journal for a learner.
-    pub fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut Effects) {
-        self.member.as_mut().expect(STANDALONE).on_stretch(news, &mut Turn { core: &mut self.core, now, out });
-    }
-
-    /// What to read for [`Effects::reload`]. The driver may read on another thread, and deliver any news before it
-    /// calls [`Replica::on_reloaded`].
-    pub fn reload_order(&self, what: Reload) -> ReloadOrder {
-        self.core.storage.reload_order(&self.core.settings, what)
-    }
-
-    /// Installs the state that the driver has read for [`Effects::reload`].
-    pub fn on_reloaded(&mut self, reloaded: ReloadResult, now: Now, out: &mut Effects) {
-        self.member.as_mut().expect(STANDALONE).on_reloaded(reloaded, &mut Turn { core: &mut self.core, now, out });
-    }
-
-    /// Handles the result of [`Effects::rewind`], which truncates the journal in place.
-    pub fn on_rewound(&mut self, outcome: Rewound, now: Now, out: &mut Effects) {
-        self.member.as_mut().expect(STANDALONE).on_rewound(outcome, &mut Turn { core: &mut self.core, now, out });
+    /// Handles the result of a [`ReadEffect`].
+    pub fn on_read(&mut self, news: ReadNews, now: Now, out: &mut Effects) {
+        let (member, turn) = (self.member.as_mut().expect(STANDALONE), &mut Turn { core: &mut self.core, now, out });
+        match news {
+            ReadNews::Stretch(news) => member.on_stretch(news, turn),
+            ReadNews::Reloaded(reloaded) => member.on_reloaded(*reloaded, turn),
+        }
     }
 
     /// Begins to move leadership to `wanted`, or to the best follower. Returns the successor.

@@ -6,39 +6,6 @@ use ringkeeper_wire::base::{HashSecret, limits};
 
 use super::{EnsembleSettings, TreeLimit};
 
-/// Every setting of a replica. A driver builds it field by field, so the compiler finds a setting that is forgotten.
-///
-/// Add new settings here. [`Settings`] is public API, so it cannot get new fields.
-#[derive(Clone, Debug)]
-pub struct ReplicaSettings {
-    pub base: Settings,
-    /// The tree's memory limit. The transactions cached for learners may use a quarter as much.
-    pub tree_limit: TreeLimit,
-    /// When disk space runs low, delete more old files than the regular purge does (`ringkeeper.purgeWhenFull`).
-    pub purges_when_full: bool,
-    /// True if zoo.cfg does not set `snapCount`. A snapshot then needs both the usual number of transactions, and a
-    /// journal that has grown by about the size of the last snapshot. So a large tree is written less often.
-    pub snapshots_by_bytes: bool,
-    /// The regular purge keeps the old files that `ringkeeper.historyHours` needs. See
-    /// [`Replica::spare_history`](super::Replica::spare_history).
-    pub spares_history: bool,
-    /// How long clients stay connected during an election (`ringkeeper.electionHoldMs`).
-    pub election_hold_ms: u64,
-    /// How long a leader may be silent before it is suspected (`ringkeeper.leaderTimeoutMs`).
-    pub leader_timeout_ms: u64,
-    /// A round-trip time to the leader, in microseconds. A follower that is at least this far away commits without
-    /// waiting for COMMIT, once it knows that a quorum has the proposal. `None`: `ringkeeper.earlyCommit` is off.
-    pub early_commit_from_us: Option<u64>,
-    /// Members with a higher value are preferred as the leader (`ringkeeper.leaderPriority`).
-    pub leader_priority: u8,
-    /// The most bytes queued for a learner during its synchronization. Afterwards, twice as many may be queued.
-    pub backlog_bytes_max: usize,
-    /// `None` if Apache members accept the same sizes as this server.
-    pub apache_limits: Option<ApacheLimits>,
-    /// An Apache member with this configuration keeps TTL znodes (`extendedTypesEnabled=true`).
-    pub apache_keeps_ttl_znodes: bool,
-}
-
 /// The size limits of an Apache member with this configuration. Apache ignores `jute.maxbuffer` in zoo.cfg.
 #[derive(Clone, Copy, Debug)]
 pub struct ApacheLimits {
@@ -46,6 +13,7 @@ pub struct ApacheLimits {
     pub record_bytes: usize,
 }
 
+/// Every setting of a replica. The server builds it field by field, so the compiler finds a setting that is forgotten.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `None`: standalone.
@@ -86,6 +54,31 @@ pub struct Settings {
     pub reaper: ReaperSettings,
     /// How many znodes background work visits before it yields ([`limits::ZNODES_AT_ONCE`]).
     pub znodes_at_once: usize,
+    /// The tree's memory limit. The transactions cached for learners may use a quarter as much.
+    pub tree_limit: TreeLimit,
+    /// When disk space runs low, delete more old files than the regular purge does (`ringkeeper.purgeWhenFull`).
+    pub purges_when_full: bool,
+    /// True if zoo.cfg does not set `snapCount`. A snapshot then needs both the usual number of transactions, and a
+    /// journal that has grown by about the size of the last snapshot. So a large tree is written less often.
+    pub snapshots_by_bytes: bool,
+    /// The regular purge keeps the old files that `ringkeeper.historyHours` needs. See
+    /// [`Replica::spare_history`](super::Replica::spare_history).
+    pub spares_history: bool,
+    /// How long clients stay connected during an election (`ringkeeper.electionHoldMs`).
+    pub election_hold_ms: u64,
+    /// How long a leader may be silent before it is suspected (`ringkeeper.leaderTimeoutMs`).
+    pub leader_timeout_ms: u64,
+    /// A round-trip time to the leader, in microseconds. A follower that is at least this far away commits without
+    /// waiting for COMMIT, once it knows that a quorum has the proposal. `None`: `ringkeeper.earlyCommit` is off.
+    pub early_commit_from_us: Option<u64>,
+    /// Members with a higher value are preferred as the leader (`ringkeeper.leaderPriority`).
+    pub leader_priority: u8,
+    /// The most bytes queued for a learner during its synchronization. Afterwards, twice as many may be queued.
+    pub backlog_bytes_max: usize,
+    /// `None` if Apache members accept the same sizes as this server.
+    pub apache_limits: Option<ApacheLimits>,
+    /// An Apache member with this configuration keeps TTL znodes (`extendedTypesEnabled=true`).
+    pub apache_keeps_ttl_znodes: bool,
 }
 
 impl Settings {
@@ -117,6 +110,17 @@ impl Settings {
             },
             reaper: ReaperSettings { check_interval_ms: 60_000, max_per_minute: 10_000, max_never_used_ms: None },
             znodes_at_once: limits::ZNODES_AT_ONCE,
+            tree_limit: TreeLimit::NONE,
+            purges_when_full: true,
+            snapshots_by_bytes: false,
+            spares_history: false,
+            election_hold_ms: limits::ELECTION_HOLD_MS,
+            leader_timeout_ms: limits::LEADER_TIMEOUT_MS,
+            early_commit_from_us: None,
+            leader_priority: 0,
+            backlog_bytes_max: limits::BACKLOG_BYTES_MAX,
+            apache_limits: None,
+            apache_keeps_ttl_znodes: false,
         }
     }
 
@@ -136,7 +140,7 @@ impl Settings {
 #[derive(Clone, PartialEq, Debug)]
 pub struct SnapshotSettings {
     /// `snapCount`. A snapshot is due after a random number of transactions, between 50 and 100 % of this value.
-    /// [`ReplicaSettings::snapshots_by_bytes`] can delay it further.
+    /// [`Settings::snapshots_by_bytes`] can delay it further.
     pub snap_count: u64,
     /// Journal bytes between snapshots, at most; `None` disables this trigger.
     pub snap_bytes: Option<u64>,

@@ -40,7 +40,10 @@ impl MemoryDisk {
             DiskEffect::CheckSnapshot(_)
             | DiskEffect::LinkDamaged { .. }
             | DiskEffect::SetAsideHistory { .. }
-            | DiskEffect::CancelReplacement => {}
+            | DiskEffect::CancelReplacement
+            | DiskEffect::Preserve(_)
+            | DiskEffect::Rewind(_)
+            | DiskEffect::Measure(_) => {}
         }
     }
 }

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringkeeper_state::access::{AccessMode, AccessRules, Action, Enforcer, Port, Refusal, Requester};
-use ringkeeper_state::mail::Audited;
 use ringkeeper_state::mail::metrics::{Extra, Metrics};
 use ringkeeper_wire::base::{ConnId, Id, Instant, Throttle};
 
@@ -16,10 +15,6 @@ use super::{Settings, Shard};
 pub(super) struct Access {
     /// Checks requests against the rules, and records the refusals. `None` if there is no access or candidate file.
     pub enforcer: Option<Arc<Enforcer>>,
-    /// The refused writes that wait for the audit log. The replica audits all other writes, but never sees these.
-    /// `None` without an audit log.
-    pub audit: Option<Vec<Audited>>,
-    pub accepts_late_logins: bool,
     /// The connections whose requests wait for a late login, each with the end of its wait.
     pub awaiting_login: BTreeMap<ConnId, Instant>,
     log_throttle: Throttle,
@@ -32,8 +27,6 @@ impl Default for Access {
         // Report mode may run for days, so a shard logs only six lines a minute.
         Access {
             enforcer: None,
-            audit: None,
-            accepts_late_logins: false,
             awaiting_login: BTreeMap::new(),
             log_throttle: Throttle::new(6, 60_000),
             unlogged_refusals: 0,
@@ -116,13 +109,8 @@ impl Access {
 }
 
 impl Shard {
-    /// As [`Shard::set_access_files`], without a candidate.
-    pub fn set_access(&mut self, rules: Option<Arc<AccessRules>>, mode: AccessMode, now: Instant) {
-        self.set_access_files([rules, None], mode, now);
-    }
-
     /// Applies the present and the candidate rules to all later requests and events, also on open connections.
-    pub fn set_access_files(&mut self, rules: [Option<Arc<AccessRules>>; 2], mode: AccessMode, now: Instant) {
+    pub fn load_access_rules(&mut self, rules: [Option<Arc<AccessRules>>; 2], mode: AccessMode, now: Instant) {
         let (access, Settings { auth, enforced_schemes, .. }) = (&mut self.clients.access, &self.settings);
         access.log_refusals(&mut self.counters.metrics, now);
         let exists = |path: &str| self.committed.tree.get(path).is_some();
@@ -132,11 +120,5 @@ impl Shard {
 
     pub fn enforcer(&self) -> Option<Arc<Enforcer>> {
         self.clients.access.enforcer.clone()
-    }
-
-    /// The refused writes that are not yet in the audit log. The first call turns their collection on. The driver must
-    /// then drain the list in each turn.
-    pub fn refused_writes(&mut self) -> &mut Vec<Audited> {
-        self.clients.access.audit.get_or_insert_default()
     }
 }

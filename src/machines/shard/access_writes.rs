@@ -147,9 +147,16 @@ impl Shard {
             Err(_) if form == WriteForm::SingleKeeperOp => ErrorCode::MarshallingError.into(),
             Err(_) => Rejection::of_request(op.code(), record, ErrorCode::MarshallingError),
         };
-        if let Some(audit) = self.clients.access.audit.as_mut().filter(|_| op.is_audited()) {
+        if self.settings.audits && op.is_audited() {
             let (request, ids, error) = (Bytes::copy_from_slice(record), c.ids.clone(), Some(rejection.error));
-            audit.push(Audited::Deed(AuditedWrite { session: c.session, op, request, ids, error, body: Body::None }));
+            out.audit.push(Audited::Deed(AuditedWrite {
+                session: c.session,
+                op,
+                request,
+                ids,
+                error,
+                body: Body::None,
+            }));
         }
         self.replies().refuse(conn, xid, rejection, out);
     }

@@ -11,7 +11,7 @@ use ringkeeper_wire::codec::extension::announced;
 use super::committed::Committed;
 use super::conn::Phase;
 use super::handlers::WordHandler;
-use super::{Effects, Settings, Shard};
+use super::{Effects, Settings};
 use crate::admin::{KeeperFlags, KeeperWord, Word};
 
 /// The phase of a connection that waits for the replica's reply to one of Keeper's four-letter words. `Ruok` serves as
@@ -36,7 +36,7 @@ pub(super) struct OfferedFlags {
     /// Whether every voter could execute Keeper's additional writes as the leader.
     pub has_keeper_writes: bool,
     /// The flags that `ringkeeper.withholdKeeperFlags` hides.
-    withheld: KeeperFlags,
+    pub withheld: KeeperFlags,
 }
 
 /// The virtual znodes for a set of feature flags.
@@ -73,13 +73,6 @@ impl Committed {
         // `serves_from_start` means standalone, where no other voter could lack these operations.
         let has_keeper_writes = self.flags.has_keeper_writes || settings.serves_from_start;
         VirtualZnodes(KeeperFlags::offered(has_keeper_writes).without(self.flags.withheld))
-    }
-}
-
-impl Shard {
-    /// Hides these flags from clients (`ringkeeper.withholdKeeperFlags`). The operations are still served.
-    pub fn withhold_flags(&mut self, flags: KeeperFlags) {
-        self.committed.flags.withheld = flags;
     }
 }
 

@@ -9,10 +9,9 @@
 //! After a session has moved, reads on the new connection also wait, until the move is committed (rule O4). They then
 //! see the writes that the client sent on its old connection.
 
-use bytes::Bytes;
 use ringkeeper_state::mail::metrics::Extra;
-use ringkeeper_state::mail::{AnswerKind, Service, Submit, ToReplica};
-use ringkeeper_wire::base::{AuthIds, ConnId, Now, Origin, SessionId, Xid};
+use ringkeeper_state::mail::{AnswerKind, Service, ToReplica};
+use ringkeeper_wire::base::{ConnId, Now, Xid};
 use ringkeeper_wire::codec::extension::Extension;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::RequestHeader;
@@ -43,8 +42,6 @@ pub(super) struct PendingMove {
 /// barrier covers only those bytes.
 #[derive(Debug, Default)]
 pub(super) struct Barriers {
-    /// The reads of all connections are linearizable.
-    linearizes_all: bool,
     /// The xid of the latest barrier, or 0 before the first. An answer with another xid is stale and is ignored.
     latest_xid: i32,
     /// The connections that wait for barrier `latest_xid`. No new barrier is sent until this list is empty.
@@ -78,11 +75,6 @@ fn is_read(payload: &[u8]) -> bool {
 }
 
 impl Shard {
-    /// Whether the reads of all later connections are linearizable (`ringkeeper.linearizableReads`).
-    pub fn linearize_reads(&mut self, linearizes_all: bool) {
-        self.barriers.linearizes_all = linearizes_all;
-    }
-
     /// The offset in `bytes` of the first read that must wait for a barrier or for the commit of a move.
     #[inline(never)]
     pub(super) fn first_read_that_must_wait(&mut self, conn: ConnId, bytes: &[u8]) -> Option<usize> {
@@ -183,9 +175,9 @@ impl Shard {
 
 impl Barriers {
     /// The read mode of a new connection.
-    pub(super) fn default_read_mode(&self, settings: &Settings) -> ReadMode {
+    pub(super) fn default_read_mode(settings: &Settings) -> ReadMode {
         // `serves_from_start` means standalone.
-        match self.linearizes_all && !settings.serves_from_start {
+        match settings.linearizes_reads && !settings.serves_from_start {
             true => ReadMode::Linearizable { synced_bytes: 0 },
             false => ReadMode::Local,
         }
@@ -198,14 +190,7 @@ impl Barriers {
         // Counts from 1 to `i32::MAX`, and then starts again at 1.
         self.latest_xid = self.latest_xid % i32::MAX + 1;
         counters.metrics.count_extra(Extra::ReadBarriers);
-        out.mail.push(ToReplica::Submit(Submit {
-            origin: Origin::barrier(settings.shard),
-            session: SessionId::NONE,
-            xid: Xid(self.latest_xid),
-            op: OpCode::Sync,
-            body: Bytes::new(),
-            ids: AuthIds::default(),
-        }));
+        out.mail.push(ToReplica::Barrier { shard: settings.shard, xid: Xid(self.latest_xid) });
     }
 }
 

@@ -113,7 +113,7 @@ impl Shard {
                 self.on_reply(conn, (*xid, *error, body), entry, now, out)
             }
             (AnswerKind::Granted { session, timeout_ms }, Phase::Connecting { omits_read_only }) => {
-                let reads = self.barriers.default_read_mode(&self.settings);
+                let reads = super::barrier::Barriers::default_read_mode(&self.settings);
                 self.handshakes().on_granted(conn, (*session, *timeout_ms), omits_read_only, reads, now, out);
                 self.resume_input(conn, now, out);
             }

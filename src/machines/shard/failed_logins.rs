@@ -12,9 +12,10 @@ const RETENTION_MS: u64 = 5 * 60_000;
 const ADDRESSES_MAX: usize = 100;
 
 /// One entry per address, ordered by the last failure, oldest first.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct FailedLogins(Arc<Mutex<VecDeque<Failures>>>);
 
+#[derive(Debug)]
 struct Failures {
     from: IpAddr,
     count: u64,

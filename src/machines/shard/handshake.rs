@@ -118,7 +118,7 @@ impl HandshakeHandler<'_> {
             }
         }
         c.phase = Phase::Connecting { omits_read_only };
-        if is_reconnect && self.clients.access.accepts_late_logins && self.clients.access.enforcer.is_some() {
+        if is_reconnect && self.settings.accepts_late_logins && self.clients.access.enforcer.is_some() {
             c.extras.get_or_create().late_login = LateLogin::Possible;
         }
         // The handshake is the first touch. The connection needs a lease only if this server uses leases.

@@ -17,6 +17,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply;
 use ringkeeper_wire::codec::request::Request;
 
+use super::Effects;
 use super::budget::{self, Cost, ENTRY_COST, SORT_COST};
 use super::clients::Clients;
 use super::committed::Committed;
@@ -27,7 +28,6 @@ use super::serve::{ClientView, RequestMeta, children, count_read, watch_path};
 use super::shared_bodies::Version;
 use super::slices::{ListReply, LongRequest, PartialReply};
 use super::slow::AnsweredRead;
-use super::{Effects, Shard};
 
 /// A getChildren that waits for the sorted names. It reads the tree and sets its watch only when they are ready.
 #[derive(Debug)]
@@ -46,14 +46,6 @@ enum ListProgress {
     Long(Pieces),
     /// The request continues in a later turn.
     Unfinished(LongRequest),
-}
-
-impl Shard {
-    /// Sets the number of children from which names are cached. The simulator lowers it, because its trees are small.
-    pub fn sorting_from(mut self, children_min: usize) -> Shard {
-        self.committed.listings.children_min = children_min;
-        self
-    }
 }
 
 impl Committed {

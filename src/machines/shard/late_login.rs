@@ -64,11 +64,6 @@ fn is_forbidden(enforcer: &Enforcer, who: &Requester<'_>, op: OpCode, record: Re
 }
 
 impl Shard {
-    /// Lets a resumed session's digest login count for the requests before it, while there are access rules.
-    pub fn accept_late_logins(&mut self) {
-        self.clients.access.accepts_late_logins = true;
-    }
-
     /// Returns how many of a resumed session's `bytes` may be served now.
     #[cold]
     pub(super) fn bytes_before_late_login(&mut self, conn: ConnId, bytes: &[u8], now: Instant) -> usize {

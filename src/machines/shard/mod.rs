@@ -110,7 +110,7 @@ pub use pool::Pool;
 use queue::Pending;
 use ringkeeper_auth::sasl::TicketOrder;
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_state::mail::{Service, ToReplica, ToShard};
+use ringkeeper_state::mail::{Audited, Service, ToReplica, ToShard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{ConnId, Instant, Now, SplitMix64, Zxid};
 pub use sasl::{Authenticator, Login};
@@ -140,8 +140,6 @@ pub struct Shard {
     oversized: OversizedLog,
     /// Set while the audit log is full. Writes are refused, because they could not be audited.
     refuses_writes: bool,
-    /// How Kerberos principals become user names.
-    name_rules: ringkeeper_auth::sasl::NameRules,
     /// Memory for the bodies of submitted requests.
     arena: BytesMut,
 }
@@ -167,31 +165,42 @@ pub struct Effects {
     pub mail: Vec<ToReplica>,
     /// Orders for the Kerberos library, which checks the tokens of clients.
     pub logins: Vec<(ConnId, TicketOrder)>,
+    /// Four-letter words whose long lists the control thread builds.
+    pub lists: Vec<ListOrder>,
+    /// The writes that the access rules have refused. The replica audits all other writes, but never sees these.
+    pub audit: Vec<Audited>,
 }
 
 impl Shard {
     /// A shard that serves `tree`, the state at `applied`. The tree has its own index, but shares the znodes' content.
     pub fn new(settings: Settings, tree: Tree, applied: Zxid, now: Instant) -> Shard {
         let clients = Clients::new(&settings, tree.rules().secret);
-        Shard {
+        let mut shard = Shard {
             committed: Committed::new(tree, applied, clients.allowance.listing_bytes_limit(0)),
             clients,
-            counters: Counters::default(),
+            counters: Counters { failed_logins: settings.failed_logins.clone(), ..Counters::default() },
             gate: HandshakeGate::new(&settings, now),
             liveness: Liveness::default(),
             barriers: Barriers::default(),
             events: EventBuffers::default(),
             oversized: OversizedLog::default(),
             refuses_writes: false,
-            name_rules: Default::default(),
             arena: BytesMut::new(),
             settings,
+        };
+        shard.committed.flags.withheld = shard.settings.withheld_flags;
+        shard.committed.listings.children_min = shard.settings.cached_children_min;
+        if shard.settings.samples_requests {
+            shard.counters.sampler.start();
         }
+        if let Some(pool) = shard.settings.pool.clone() {
+            shard.join_pool(&pool);
+        }
+        shard
     }
 
-    /// Adds a new connection. The driver has already checked the connection limits ([`Admission`]). `_out` is unused,
-    /// and stays for compatibility with released versions of this library.
-    pub fn on_accept(&mut self, peer: SocketAddr, now: Now, _out: &mut Effects) -> ConnId {
+    /// Adds a new connection. The driver has already checked the connection limits ([`Admission`]).
+    pub fn on_accept(&mut self, peer: SocketAddr, now: Now) -> ConnId {
         self.clients.conns.open(peer, now)
     }
 
@@ -300,8 +309,8 @@ impl Shard {
 
     /// Only a handshake can give a client another password, so a recall closes its connection.
     fn on_passwords(&mut self, passwords: ringkeeper_state::session::Passwords, recalls: bool, out: &mut Effects) {
-        let former = std::mem::replace(&mut self.settings.passwords, passwords);
-        let has_changed = |session| former.of(session) != self.settings.passwords.of(session);
+        let previous = std::mem::replace(&mut self.settings.passwords, passwords);
+        let has_changed = |session| previous.of(session) != self.settings.passwords.of(session);
         let recalled =
             self.clients.conns.iter().filter(|c| recalls && c.phase == Phase::Live && has_changed(c.session));
         for conn in Vec::from_iter(recalled.map(|c| c.id)) {
@@ -309,13 +318,13 @@ impl Shard {
         }
     }
 
-    /// Applies new limits. The shard keeps its id, its sessions' passwords and its SASL settings.
+    /// Applies new limits. The shard keeps its id, its sessions' passwords, its SASL settings and its pool.
     pub fn retune(&mut self, settings: Settings, now: Instant) {
         self.gate.bucket.retune(settings.connection_throttle, now);
         self.clients.outstanding.retune(&settings);
         self.clients.allowance.retune(&settings, self.clients.memory());
-        let (login, passwords) = (self.settings.login.take(), self.settings.passwords.clone());
-        self.settings = Settings { shard: self.settings.shard, login, passwords, ..settings };
+        let Settings { shard, login, passwords, failed_logins, pool, .. } = self.settings.clone();
+        self.settings = Settings { shard, login, passwords, failed_logins, pool, ..settings };
     }
 
     /// Sheds load: closes a random `percentage` of the connections that have a session, and returns how many. The

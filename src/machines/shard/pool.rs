@@ -12,7 +12,7 @@ use ringkeeper_state::listings::NameExchange;
 use super::Shard;
 use super::throttle::SharedBucket;
 
-/// The shared state of one server's shards. [`Shard::in_pool`] connects a shard to it.
+/// The shared state of one server's shards.
 #[derive(Clone, Debug, Default)]
 pub struct Pool {
     /// The memory that clients use.
@@ -106,13 +106,12 @@ impl ServerLimit {
 
 impl Shard {
     /// Connects this shard to the pool, so that it shares the server's limits with the other shards.
-    pub fn in_pool(mut self, pool: &Pool) -> Shard {
+    pub(super) fn join_pool(&mut self, pool: &Pool) {
         self.clients.allowance.join(pool);
         if self.settings.shard_count > 1 {
             self.clients.outstanding.join(pool);
             self.gate.bucket.join(&pool.bucket);
             self.committed.listings.share_through(pool.names.clone());
         }
-        self
     }
 }

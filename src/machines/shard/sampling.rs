@@ -123,15 +123,15 @@ impl Sampler {
     }
 }
 
-impl Shard {
-    /// Begins to sample requests. The driver must then call [`Shard::time_samples`].
-    pub fn sample_requests(&mut self) {
-        let sampler = &mut self.counters.sampler;
-        sampler.strides = [Stride { since_sample: 0, length: 1, recent: 0 }; _];
-        sampler.unsent.reserve(UNSENT_MAX);
-        sampler.timed.reserve(2 * UNSENT_MAX);
+impl Sampler {
+    pub(super) fn start(&mut self) {
+        self.strides = [Stride { since_sample: 0, length: 1, recent: 0 }; _];
+        self.unsent.reserve(UNSENT_MAX);
+        self.timed.reserve(2 * UNSENT_MAX);
     }
+}
 
+impl Shard {
     /// Called at the end of each turn. The driver began to send the turn's replies at `answered`, and had finished at
     /// `sent`.
     #[inline]

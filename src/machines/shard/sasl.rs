@@ -1,9 +1,7 @@
 //! Handles the SASL logins of clients, with DIGEST-MD5 or Kerberos. Each token is answered before the client's next
 //! request is processed.
 
-use ringkeeper_auth::sasl::{
-    NameRules, Nonces, Principals, Progress, Service, Ticket, TicketNews, TicketOrder, Users, answer,
-};
+use ringkeeper_auth::sasl::{Nonces, Principals, Progress, Service, Ticket, TicketNews, TicketOrder, Users, answer};
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::tree::auth;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid, Zxid, limits};
@@ -12,7 +10,7 @@ use ringkeeper_wire::codec::request::Request;
 use ringkeeper_wire::codec::{Reader, reply};
 
 use super::handlers::LoginHandler;
-use super::{Effects, FailedLogins, Shard, schedule_send};
+use super::{Effects, Shard, schedule_send};
 
 const NO_USER_NAME: &str = "the client asked to act as another user, or its Kerberos principal maps to no user name";
 
@@ -132,14 +130,6 @@ impl LoginHandler<'_> {
 }
 
 impl Shard {
-    pub fn name_principals_by(&mut self, rules: NameRules) {
-        self.name_rules = rules;
-    }
-
-    pub fn record_failed_logins(&mut self, shared: FailedLogins) {
-        self.counters.failed_logins = shared;
-    }
-
     /// Handles the Kerberos library's result for a client's token, and resumes the client's requests.
     pub fn on_login(&mut self, conn: ConnId, result: TicketNews, now: Now, out: &mut Effects) {
         let Some(xid) = self.clients.pending_logins.remove(&conn) else { return };
@@ -154,7 +144,7 @@ impl Shard {
             // The login is complete. `requested_user` is the user that the client asks to act as.
             Ok(Ticket { token, client: Some((principal, requested_user)) }) => {
                 c.sasl = Progress::Over;
-                match principals.name_by(&self.name_rules, &principal, &requested_user) {
+                match principals.name_by(&self.settings.name_rules, &principal, &requested_user) {
                     Some(name) => self.logins().accept_token(conn, xid, token.as_deref(), Some(&name), now, out),
                     None => self.logins().reject_token(conn, xid, NO_USER_NAME, now, out),
                 }

@@ -1,12 +1,15 @@
 //! The settings of one shard. Limits are those of the whole server; `pool.rs` tells how the shards share them.
 
+use ringkeeper_auth::sasl::NameRules;
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_state::words::KeeperFlags;
 use ringkeeper_wire::base::{Id, ShardId, limits};
 
 use super::allowance::Allowance;
 use super::sasl::Login;
 use super::throttle::ConnectionThrottle;
+use super::{FailedLogins, Pool};
 use crate::admin::Whitelist;
 
 #[derive(Clone, Debug)]
@@ -56,6 +59,26 @@ pub struct Settings {
     pub visit_nanos: u64,
     /// How many names a reply lists in one piece. A longer reply is written in slices.
     pub entries_at_once: usize,
+    /// From this many children on, the sorted names are cached.
+    pub cached_children_min: usize,
+    /// `ringkeeper.linearizableReads`.
+    pub linearizes_reads: bool,
+    /// How Kerberos principals become user names.
+    pub name_rules: NameRules,
+    /// `ringkeeper.withholdKeeperFlags`: hidden from clients. Their operations are still served.
+    pub withheld_flags: KeeperFlags,
+    /// While there are access rules, a resumed session's digest login counts for the requests before it.
+    pub accepts_late_logins: bool,
+    /// Writes that the access rules refuse go to [`Effects::audit`](super::Effects::audit).
+    pub audits: bool,
+    /// The driver builds the long lists of four-letter words, from [`Effects::lists`](super::Effects::lists).
+    pub delegates_lists: bool,
+    /// The driver calls [`Shard::time_samples`](super::Shard::time_samples), so requests can be timed.
+    pub samples_requests: bool,
+    /// Shared by all shards of a server.
+    pub failed_logins: FailedLogins,
+    /// Through it, the shards of a server share its limits. `None`: this shard keeps to a fixed part of them.
+    pub pool: Option<Pool>,
 }
 
 impl Settings {
@@ -89,6 +112,16 @@ impl Settings {
             turn_nanos: limits::TURN_NANOS,
             visit_nanos: limits::VISIT_NANOS,
             entries_at_once: limits::ENTRIES_AT_ONCE,
+            cached_children_min: limits::CACHED_CHILDREN_MIN,
+            linearizes_reads: false,
+            name_rules: NameRules::default(),
+            withheld_flags: KeeperFlags::default(),
+            accepts_late_logins: false,
+            audits: false,
+            delegates_lists: false,
+            samples_requests: false,
+            failed_logins: FailedLogins::default(),
+            pool: None,
         }
     }
 

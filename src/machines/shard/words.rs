@@ -35,10 +35,6 @@ pub(super) struct WordRequests {
     shared_surveys: Vec<(SurveyKind, Vec<ConnId>)>,
     /// The earliest start of the next survey, with at most one entry for each kind of list.
     cooldowns: Vec<(SurveyKind, Instant)>,
-    /// Whether the control thread builds the lists.
-    delegates_lists: bool,
-    /// The orders for the control thread that the driver has not yet taken.
-    orders: Vec<ListOrder>,
     pub replies: WordReplies,
     /// The memory of `replies` at the last recount. It counts as client memory.
     pub bytes: usize,
@@ -90,8 +86,6 @@ impl Default for WordRequests {
             waiting: Vec::new(),
             shared_surveys: Vec::new(),
             cooldowns: Vec::new(),
-            delegates_lists: false,
-            orders: Vec::new(),
             replies: WordReplies::default(),
             bytes: 0,
         }
@@ -153,9 +147,9 @@ impl WordHandler<'_> {
     fn start_survey(&mut self, kind: SurveyKind, callers: Vec<ConnId>, now: Now, out: &mut Effects) {
         // Blocks further surveys of this kind. `answer` replaces this with the real cooldown.
         self.clients.word_requests.set_cooldown(kind, LIST_MS_MAX, now);
-        if self.clients.word_requests.delegates_lists && has_lists(kind) {
+        if self.settings.delegates_lists && has_lists(kind) {
             let order = self.new_list_order(kind, &callers);
-            return self.clients.word_requests.orders.push(order);
+            return out.lists.push(order);
         }
         out.mail.push(ToReplica::Survey { origin: self.clients.origin(callers[0]), kind });
         if callers.len() > 1 {
@@ -213,16 +207,6 @@ impl Shard {
     pub(super) fn on_survey(&mut self, ticket: u64, kind: SurveyKind, out: &mut Effects) {
         let report = Box::new(self.survey_part(kind));
         out.mail.push(ToReplica::Surveyed { ticket, shard: self.settings.shard, report });
-    }
-
-    /// From now on the driver calls [`Shard::take_list_order`] after each turn.
-    pub fn delegate_lists(&mut self) {
-        self.clients.word_requests.delegates_lists = true;
-    }
-
-    #[inline]
-    pub fn take_list_order(&mut self) -> Option<ListOrder> {
-        self.clients.word_requests.orders.pop()
     }
 }
 

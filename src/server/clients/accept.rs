@@ -21,6 +21,7 @@ use std::time::Duration;
 use ringkeeper_auth::tls::HANDSHAKE;
 use ringkeeper_config::Config;
 use ringkeeper_machines::shard;
+use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_sys::socket::has_ended;
 use ringkeeper_wire::base::{Instant, Now, limits};
@@ -30,7 +31,6 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::sockets;
 use crate::executor::engine::{Interest, Poller, Timer};
-use crate::executor::machines::ShardMachine;
 use crate::executor::mailbox::Route;
 use crate::peers::Rebound;
 
@@ -319,7 +319,7 @@ impl Acceptor {
 
     /// Accepts waiting connections. Those for this executor's shard go to `local`; [`Acceptor::send_to_shards`] sends
     /// the others. Returns whether there were any.
-    pub(crate) fn turn(&mut self, machine: &mut impl ShardMachine, now: Now, local: &mut Vec<Arrival>) -> bool {
+    pub(crate) fn turn(&mut self, machine: &mut Shard, now: Now, local: &mut Vec<Arrival>) -> bool {
         if !std::mem::take(&mut self.may_have_connections) {
             return false;
         }
@@ -412,7 +412,7 @@ impl Acceptor {
 
     /// Checks that a descriptor is available for a new connection, applies the quotas for reserved descriptors, and
     /// passes the connection on to `admit`.
-    fn assign(&mut self, mut arrival: Arrival, machine: &mut impl ShardMachine, now: Now, local: &mut Vec<Arrival>) {
+    fn assign(&mut self, mut arrival: Arrival, machine: &mut Shard, now: Now, local: &mut Vec<Arrival>) {
         if arrival.is_abandoned() {
             return machine.count(Counter::ConnectionDropCount);
         }
@@ -439,14 +439,7 @@ impl Acceptor {
     }
 
     /// Gives a connection that was accepted at `since` to a shard, refuses it, or lets it wait in `over_limit`.
-    fn admit(
-        &mut self,
-        arrival: Arrival,
-        since: Instant,
-        machine: &mut impl ShardMachine,
-        now: Now,
-        local: &mut Vec<Arrival>,
-    ) {
+    fn admit(&mut self, arrival: Arrival, since: Instant, machine: &mut Shard, now: Now, local: &mut Vec<Arrival>) {
         let peer = arrival.peer;
         if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
             // `free` already excludes the `over_limit` connections. So they get at most half of the descriptors that

@@ -32,7 +32,7 @@ use backlog::Backlog;
 pub(crate) use handshakes::HandshakeRules;
 use handshakes::Handshakes;
 use held::DelayedReplies;
-use ringkeeper_machines::shard::{Close, Effects, SecureNews};
+use ringkeeper_machines::shard::{Close, Effects, SecureNews, Shard};
 use ringkeeper_sys::socket::unsent_bytes;
 use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
 use rustix::net::{RecvFlags, recv};
@@ -43,7 +43,6 @@ use tls::{StreamState, TlsState};
 use super::accept::{Admission, Arrival, Load, NO_DESCRIPTORS, TlsMode};
 use crate::clients::keyring::Keyring;
 use crate::executor::engine::{Engine, Outgoing, Ready, Received, Sent, send_from};
-use crate::executor::machines::ShardMachine;
 
 /// The sockets behind a shard's connections. Runs on every shard core.
 pub(crate) struct ClientSockets {
@@ -125,14 +124,7 @@ enum Stage {
 impl Conn {
     /// Gives the shard a client's plain bytes.
     #[inline]
-    fn deliver(
-        &mut self,
-        id: ConnId,
-        bytes: &[u8],
-        shard: &mut impl ShardMachine,
-        now: Now,
-        out: &mut Effects,
-    ) -> StreamState {
+    fn deliver(&mut self, id: ConnId, bytes: &[u8], shard: &mut Shard, now: Now, out: &mut Effects) -> StreamState {
         if self.stage == Stage::OnReservedDescriptor {
             // A four-letter word starts with a letter, and a session request with a length.
             if !bytes[0].is_ascii_alphabetic() {
@@ -226,12 +218,12 @@ impl ClientSockets {
         &mut self,
         arrival: Arrival,
         engine: &mut Engine,
-        shard: &mut impl ShardMachine,
+        shard: &mut Shard,
         now: Now,
         out: &mut Effects,
     ) {
         let Arrival { stream, peer, tls_mode, uses_reserved_descriptor } = arrival;
-        let id = shard.on_accept(peer, now, out);
+        let id = shard.on_accept(peer, now);
         self.opened_since_read += 1;
         let slot = id.slot as usize;
         if self.conns.len() <= slot {
@@ -330,13 +322,13 @@ impl ClientSockets {
     ///
     /// - The socket is broken, so no reply could be sent.
     /// - Its requests wait for a quorum. The shard must not resubmit the writes of a client that has left.
-    pub(crate) fn read<M: ShardMachine>(
+    pub(crate) fn read(
         &mut self,
-        shard: &mut M,
+        shard: &mut Shard,
         engine: &mut Engine,
         now: Now,
         out: &mut Effects,
-        mut take_mail: impl FnMut(&mut M, &mut Effects) -> bool,
+        mut take_mail: impl FnMut(&mut Shard, &mut Effects) -> bool,
     ) -> bool {
         let opened_since_read = std::mem::take(&mut self.opened_since_read);
         if !self.closed_by_client.is_empty() {
@@ -419,7 +411,7 @@ impl ClientSockets {
     pub(crate) fn end_turn(
         &mut self,
         takes_requests: bool,
-        shard: &mut impl ShardMachine,
+        shard: &mut Shard,
         engine: &mut Engine,
         now: Now,
         out: &mut Effects,
@@ -442,7 +434,7 @@ impl ClientSockets {
 
     /// Carries out a close that the shard has ordered. The last replies are still delivered, unless the shard asked for
     /// a reset, or the client is not reading and its session's delivery deadline has passed.
-    fn close(&mut self, close: Close, engine: &mut Engine, shard: &mut impl ShardMachine, now: Now) {
+    fn close(&mut self, close: Close, engine: &mut Engine, shard: &mut Shard, now: Now) {
         let session_deadline = shard.take_delivery_deadline(close.conn, now);
         let Some(conn) = self.remove(close.conn, engine) else { return };
         let (mut output, mut sent) = (std::mem::take(shard.output(close.conn)), conn.sent);
@@ -472,7 +464,7 @@ impl ClientSockets {
     }
 
     /// Sends the last replies of a few connections that the shard has closed, and closes their sockets.
-    fn finish_closing(&mut self, shard: &mut impl ShardMachine) {
+    fn finish_closing(&mut self, shard: &mut Shard) {
         if !self.has_closing() {
             return;
         }
@@ -522,7 +514,7 @@ impl ClientSockets {
     pub(crate) fn check_new_connections(
         &mut self,
         engine: &mut Engine,
-        shard: &mut impl ShardMachine,
+        shard: &mut Shard,
         now: Now,
         out: &mut Effects,
     ) {
@@ -560,7 +552,7 @@ impl ClientSockets {
     /// Closes every connection because the server stops. Sends as much output as possible.
     ///
     /// Returns false while a client still has to read replies.
-    pub(crate) fn close_all(&mut self, engine: &mut Engine, shard: &mut impl ShardMachine, now: Now) -> bool {
+    pub(crate) fn close_all(&mut self, engine: &mut Engine, shard: &mut Shard, now: Now) -> bool {
         for slot in 0..self.conns.len() {
             let Some(conn) = &self.conns[slot] else { continue };
             let conn = ConnId { slot: slot as u32, generation: conn.generation };
@@ -573,7 +565,7 @@ impl ClientSockets {
     }
 
     /// Closes a connection that has ended or failed, without sending its output, and notifies the shard.
-    fn disconnect(&mut self, id: ConnId, engine: &mut Engine, shard: &mut impl ShardMachine, out: &mut Effects) {
+    fn disconnect(&mut self, id: ConnId, engine: &mut Engine, shard: &mut Shard, out: &mut Effects) {
         if let Some(conn) = self.remove(id, engine) {
             self.release(conn.stream, conn.peer);
             shard.on_hangup(id, out);
@@ -615,7 +607,7 @@ impl ClientSockets {
 }
 
 /// Charges for as many of the `wanted` closes as fit into a slice of the turn, and returns their number.
-fn charge_for_closes(wanted: usize, shard: &mut impl ShardMachine) -> usize {
+fn charge_for_closes(wanted: usize, shard: &mut Shard) -> usize {
     let count = shard.slice_nanos().div_ceil(CLOSE_NANOS).min(wanted as u64);
     shard.charge(count * CLOSE_NANOS);
     count as usize

@@ -1,16 +1,14 @@
 //! Runs the replica's background disk work: preparing journal segments, writing snapshots, deleting files and measuring
 //! free space. One task does these jobs sequentially, because the replica relies on their order. Journal writes have
 //! their own thread.
-//!
-//! Results go back to the replica as `DiskNews`. Free space and a full disk (`NoneFor...`) are reported as `RoomNews`.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
 use ringkeeper_state::journal::{DiskEffect, DiskNews, SegmentId, Succession};
+use ringkeeper_state::room::{RoomNews, RoomOrder};
 use ringkeeper_wire::base::Zxid;
 
 use super::advice::error_with_advice;
@@ -27,15 +25,7 @@ use super::write_throttle::JournalActivity;
 use crate::executor::helper::News;
 use crate::executor::wake::Wake;
 
-pub(super) enum BackgroundTask {
-    Effect(DiskEffect),
-    /// Deletes the files that the order names, and measures the disk space.
-    Measure(RoomOrder),
-    /// Preserves the old files for `ringkeeper history`, before a synchronization replaces the journal.
-    PreserveHistory(Succession),
-}
-
-pub(super) type BackgroundDisk = TaskHandle<BackgroundTask, DiskNews>;
+pub(super) type BackgroundDisk = TaskHandle<DiskEffect, DiskNews>;
 
 /// Adds the task to `bulk`. The task slows down while `activity` shows that the journal is busy.
 pub(super) fn add(
@@ -43,7 +33,6 @@ pub(super) fn add(
     settings: DiskSettings,
     activity: Arc<JournalActivity>,
     spare_segment: Arc<SpareSegment>,
-    space_reports: Arc<News<RoomNews>>,
     executor: Arc<Wake>,
 ) -> BackgroundDisk {
     bulk.serve(Job::Maintenance, executor, async move |context, mut tasks, results| {
@@ -54,17 +43,14 @@ pub(super) fn add(
             activity,
             spare_segment,
             results,
-            space_reports,
             snapshot: None,
             old_data: None,
         };
         while let Some(task) = context.idle(tasks.recv()).await {
             match task {
-                BackgroundTask::Measure(order) => meter = worker.measure(meter, order).await,
-                BackgroundTask::PreserveHistory(it) => {
-                    worker.with_names_locked(move |dirs| super::earlier::keep(dirs, it)).await
-                }
-                BackgroundTask::Effect(effect) => {
+                DiskEffect::Measure(order) => meter = worker.measure(meter, order).await,
+                DiskEffect::Preserve(it) => worker.with_names_locked(move |dirs| super::earlier::keep(dirs, it)).await,
+                effect => {
                     meter.on_files_changed();
                     worker.carry_out(effect).await;
                 }
@@ -81,7 +67,6 @@ struct Worker {
     activity: Arc<JournalActivity>,
     spare_segment: Arc<SpareSegment>,
     results: Arc<News<DiskNews>>,
-    space_reports: Arc<News<RoomNews>>,
     /// The snapshot that is being written. `None` after a failure, which the replica has been told.
     /// Chunks that were already queued for a failed snapshot are ignored.
     snapshot: Option<(Zxid, NewFile)>,
@@ -98,10 +83,10 @@ enum OldData {
 
 impl Worker {
     async fn measure(&self, mut meter: SpaceMeter, order: RoomOrder) -> SpaceMeter {
-        let (spare_segment, space_reports) = (self.spare_segment.clone(), self.space_reports.clone());
+        let (spare_segment, results) = (self.spare_segment.clone(), self.results.clone());
         let measure = move || {
             spare_segment.delete_if_space_is_low();
-            space_reports.send([RoomNews::Measured(meter.carry_out(order))]);
+            results.send([DiskNews::Room(RoomNews::Measured(meter.carry_out(order)))]);
             meter
         };
         self.context.unblock(measure).await
@@ -109,7 +94,10 @@ impl Worker {
 
     async fn carry_out(&mut self, task: DiskEffect) {
         match task {
-            DiskEffect::WriteBatch(_) | DiskEffect::CheckSnapshot(_) => unreachable!("it has a port of its own"),
+            DiskEffect::WriteBatch(_) | DiskEffect::CheckSnapshot(_) | DiskEffect::Rewind(_) => {
+                unreachable!("it has a port of its own")
+            }
+            DiskEffect::Measure(_) | DiskEffect::Preserve(_) => unreachable!("it changes no file of the data"),
             DiskEffect::PrepareSegment { segment, bytes, recycle } => self.prepare(segment, bytes, recycle).await,
             DiskEffect::DeleteSegment(segment) => {
                 self.with_names_locked(move |dirs| delete(dirs.segment_path(segment))).await
@@ -207,7 +195,7 @@ impl Worker {
             return self.results.send([DiskNews::SegmentReady(segment)]);
         };
         if is_out_of_space(&error) && self.with_names_locked(move |dirs| clean_up(dirs, next, inode_before)).await {
-            return self.space_reports.send([RoomNews::NoneForSegment]);
+            return self.results.send([DiskNews::Room(RoomNews::NoneForSegment)]);
         }
         self.results.send([DiskNews::Failed(format!(
             "cannot prepare {}: {}",
@@ -227,7 +215,7 @@ impl Worker {
         let (value, news) = match result {
             Ok(value) => (Some(value), on_success),
             Err(error) if is_out_of_space(&error) => {
-                self.space_reports.send([RoomNews::NoneForSnapshot(zxid)]);
+                self.results.send([DiskNews::Room(RoomNews::NoneForSnapshot(zxid))]);
                 return None;
             }
             Err(error) => {

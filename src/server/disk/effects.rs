@@ -7,12 +7,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
 use ringkeeper_machines::replica::{ReloadOrder, ReloadResult};
 use ringkeeper_state::journal::{DiskEffect, DiskNews, Succession};
+use ringkeeper_state::room::{RoomNews, RoomOrder};
 use ringkeeper_wire::base::Zxid;
 
-use super::background::{self, BackgroundDisk, BackgroundTask};
+use super::background::{self, BackgroundDisk};
 use super::bulk::{BulkTasks, TaskHandle};
 use super::files::DataDirs;
 use super::journal_thread::JournalThread;
@@ -50,7 +50,6 @@ pub(crate) struct DiskPort {
     journal: JournalThread,
     background: BackgroundDisk,
     open_segment: Arc<OpenSegment>,
-    space_reports: Arc<News<RoomNews>>,
     snapshot_checks: TaskHandle<Zxid, DiskNews>,
     /// Reloads the whole state from disk, when a member has to replace the state in its memory.
     pub reloads: Helper<ReloadOrder, ReloadResult>,
@@ -76,21 +75,12 @@ impl DiskPort {
             .then(|| packer::add(bulk, settings.dirs.clone(), activity.clone(), spare.clone(), reads.clone()));
         let journal = JournalThread::start(settings.clone(), activity.clone(), packer, executor.clone())?;
         let dirs = settings.dirs.clone();
-        let space_reports = Arc::new(News::new(executor.clone()));
         Ok(DiskPort {
             reloads: Helper::start("state-reader", executor.clone(), move |requests, replies| {
                 requests.iter().for_each(|order: ReloadOrder| replies.send([order.read(&dirs)]));
             })?,
             progress_writer: ProgressWriter::start(settings.clone(), executor.clone())?,
-            background: background::add(
-                bulk,
-                settings.clone(),
-                activity,
-                spare,
-                space_reports.clone(),
-                executor.clone(),
-            ),
-            space_reports,
+            background: background::add(bulk, settings.clone(), activity, spare, executor.clone()),
             snapshot_checks: snapshot_check::add(bulk, settings.dirs, settings.read_throttle, executor.clone()),
             journal,
             open_segment: settings.open_segment,
@@ -110,29 +100,12 @@ impl DiskPort {
                 self.journal.write(batch);
             }
             DiskEffect::CheckSnapshot(zxid) => self.snapshot_checks.submit(zxid),
+            DiskEffect::Rewind(order) => self.progress_writer.rewind(*order),
             task => {
                 self.segments_in_preparation += usize::from(matches!(task, DiskEffect::PrepareSegment { .. }));
-                self.background.submit(BackgroundTask::Effect(task));
+                self.background.submit(task);
             }
         }
-    }
-
-    /// Preserves the old files for `ringkeeper history`, before a synchronization replaces the journal.
-    pub(crate) fn preserve_history(&self, succession: Succession) {
-        self.background.submit(BackgroundTask::PreserveHistory(succession));
-    }
-
-    /// Requests a measurement of the disk space, after the deletions in `order`.
-    pub(crate) fn measure(&self, order: RoomOrder) {
-        self.background.submit(BackgroundTask::Measure(order));
-    }
-
-    /// Takes the reports on disk space. `NoneForSegment` ends a segment's preparation: the disk is full.
-    pub(crate) fn take_space_reports(&mut self) -> Vec<RoomNews> {
-        let mut news = Vec::new();
-        self.space_reports.take(&mut news);
-        self.segments_in_preparation -= news.iter().filter(|news| **news == RoomNews::NoneForSegment).count();
-        news
     }
 
     /// Moves all news to the end of `out`.
@@ -140,7 +113,13 @@ impl DiskPort {
         // Counts the results that finish a batch (`Landed`: it is durable) or a segment's preparation.
         let count_completions = |news: &[DiskNews]| {
             let is_completion = |news: &&DiskNews| {
-                matches!(news, DiskNews::Landed(_) | DiskNews::SegmentReady(_) | DiskNews::Failed(_))
+                matches!(
+                    news,
+                    DiskNews::Landed(_)
+                        | DiskNews::SegmentReady(_)
+                        | DiskNews::Failed(_)
+                        | DiskNews::Room(RoomNews::NoneForSegment)
+                )
             };
             news.iter().filter(is_completion).count()
         };
@@ -155,6 +134,7 @@ impl DiskPort {
         out.extend(self.background.take_news());
         self.segments_in_preparation -= count_completions(&out[first_new..]);
         out.extend(self.snapshot_checks.take_news());
+        out.extend(self.progress_writer.take_rewound().map(DiskNews::Rewound));
     }
 
     /// Yields the CPU if a journal write has taken longer than `YIELD_AFTER`.
@@ -177,7 +157,6 @@ impl DiskPort {
             || self.snapshot_checks.has_news()
             || self.reloads.has_news()
             || self.progress_writer.rewound.has_pending()
-            || self.space_reports.has_pending()
     }
 
     /// Whether no batch is being written, no segment is being prepared, and the driver has taken all news about them.
@@ -265,12 +244,12 @@ mod tests {
             });
         }
         port.submit(DiskEffect::DeleteSnapshot(deleted));
-        port.measure(RoomOrder::default());
-        assert!(matches!(wait(&mut port, 8)[..], [.., DiskNews::SnapshotWritten(zxid)] if zxid == kept));
-        while !port.space_reports.has_pending() {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        let [RoomNews::Measured(room)] = port.take_space_reports()[..] else { panic!("no measurement") };
+        port.submit(DiskEffect::Measure(Default::default()));
+        let [.., DiskNews::SnapshotWritten(written), DiskNews::Room(RoomNews::Measured(room))] = wait(&mut port, 9)[..]
+        else {
+            panic!("no measurement")
+        };
+        assert_eq!(written, kept);
         assert_eq!(room.volumes[0].own, 3_000_000 + limits::BLOCK_BYTES as u64);
         assert_eq!(dirs.snapshots().unwrap(), [kept]);
         for (zxid, is_whole) in [(kept, Some(false)), (deleted, None)] {

@@ -12,8 +12,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringkeeper_machines::replica::room::RoomNews;
 use ringkeeper_machines::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
+use ringkeeper_state::room::RoomNews;
 use ringkeeper_state::session::Secret;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::Epoch;

@@ -17,8 +17,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use ringkeeper_machines::replica::{BootMedia, Epochs, JournalProgress};
-use ringkeeper_state::journal::{SegmentId, packed};
+use ringkeeper_machines::replica::{BootMedia, Epochs};
+use ringkeeper_state::journal::{JournalProgress, SegmentId, packed};
 use ringkeeper_state::snapshot::{Loaded, SnapshotError};
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_sys::cached_file::CachedFile;

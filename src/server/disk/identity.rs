@@ -12,7 +12,8 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::{fs, io};
 
-use ringkeeper_machines::replica::{Booted, JournalProgress, Replica};
+use ringkeeper_machines::replica::{Booted, Replica};
+use ringkeeper_state::journal::JournalProgress;
 use ringkeeper_sys::{durable, random};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 

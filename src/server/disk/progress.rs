@@ -29,8 +29,8 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use ringkeeper_machines::replica::{EpochEnds, JournalProgress, RewindOrder, Rewound};
-use ringkeeper_state::journal::{PROGRESS_FILE, SegmentId};
+use ringkeeper_machines::replica::BootMedia;
+use ringkeeper_state::journal::{EpochEnds, JournalProgress, PROGRESS_FILE, RewindOrder, Rewound, SegmentId};
 use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::is_same_directory;
 use ringkeeper_wire::base::Zxid;
@@ -315,7 +315,8 @@ impl ProgressThread {
 
     /// Sets the progress files back, then truncates the journal. `Err` means that the journal is unchanged.
     fn rewind(&mut self, contents: Ledger, order: &RewindOrder) -> io::Result<Rewound> {
-        let (plan, segment) = (order.plan(&self.settings.dirs).map_err(io::Error::other)?, order.progress.segment);
+        let (plan, segment) =
+            (self.settings.dirs.plan_rewind(order).map_err(io::Error::other)?, order.progress.segment);
         self.write(contents)?;
         self.files.iter().try_for_each(ProgressFile::sync)?;
         let mut file = JournalFile::open(segment, &self.settings.dirs.segment_path(segment), true, false)?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use ringkeeper_machines::replica::room::{Room, RoomOrder, Volume};
+use ringkeeper_state::room::{Room, RoomOrder, Volume};
 use ringkeeper_sys::layout::is_same_directory;
 
 use super::files::DataDirs;

@@ -6,21 +6,20 @@
 //! the current chain from its start.
 
 use std::fs::{self, DirBuilder, File};
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use ringkeeper_http::HistoryBounds;
+use ringkeeper_machines::replica::Replica;
 use ringkeeper_state::writers::{FILE_PREFIX, HEADER, Record, Unsaved};
 use ringkeeper_sys::clock;
 use ringkeeper_sys::durable::private;
 use ringkeeper_wire::base::{Throttle, Zxid};
 
 use super::files::DataDirs;
-use crate::executor::machines::ReplicaMachine;
 
 /// How often the idle thread checks the settings and the disk space.
 const TICK: Duration = Duration::from_millis(500);
@@ -81,11 +80,7 @@ struct Queue {
 
 /// Lets the replica make notes, and starts their thread. The replica makes notes even while the history is off here,
 /// because other members may want them, and SIGHUP may turn the history on.
-pub(crate) fn start(
-    replica: &mut impl ReplicaMachine,
-    dirs: &DataDirs,
-    history: HistoryBounds,
-) -> io::Result<Arc<WriterLog>> {
+pub(crate) fn start(replica: &mut Replica, dirs: &DataDirs, history: HistoryBounds) -> io::Result<Arc<WriterLog>> {
     replica.note_writers(clock::now());
     WriterLog::start(dirs.snapshot_folder().join("history"), replica.last_logged(), move || Retention::of(&history))
 }

@@ -25,16 +25,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringkeeper_http::ListWords;
-use ringkeeper_machines::{replica, shard};
+use ringkeeper_machines::replica::{self, ReadEffect, ReadNews, Replica};
+use ringkeeper_machines::shard::{self, Shard};
 use ringkeeper_state::journal::DiskNews;
-use ringkeeper_state::mail::{ToReplica, ToShard};
+use ringkeeper_state::mail::{Audited, ToReplica, ToShard};
 use ringkeeper_state::tree::PREFETCHED;
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{ConnId, Instant, Now, ShardId, Zxid, limits};
 
+use super::calls::MachineCalls;
 use super::engine::{Engine, Interest, Ready, Timer};
 use super::kerberos::Logins;
-use super::machines::{MachineCalls, ReplicaMachine, ShardMachine};
 use super::mailbox::{Inbox, QUIET_WORK_MAX, Route, push_quiet, send_together, set_attentive, take_waits};
 use super::meter::Meter;
 use super::stalls::{self, Stalls};
@@ -44,16 +45,17 @@ use crate::clients::accept::{Acceptor, Arrival};
 use crate::clients::sockets::ClientSockets;
 use crate::disk::audit_log::AuditLog;
 use crate::disk::effects::DiskPort;
+use crate::disk::progress::Ledger;
 use crate::disk::stretches::JournalReader;
 use crate::disk::writer_log::WriterLog;
 use crate::peers::{self, Peers};
 use crate::start::host::Board;
 
 /// A shard, with its sockets and its mail.
-pub(crate) struct ShardSide<S> {
-    pub machine: S,
+pub(crate) struct ShardSide {
+    pub machine: Shard,
     /// Closures that the control (HTTP) thread wants to run on the shard.
-    pub calls: MachineCalls<S, shard::Effects>,
+    pub calls: MachineCalls<Shard, shard::Effects>,
     pub sockets: ClientSockets,
     /// New connections from an acceptor on another executor.
     pub arrivals: Option<Inbox<Arrival>>,
@@ -70,24 +72,35 @@ pub(crate) struct ShardSide<S> {
     pub list_words: ListWords,
 }
 
-impl<S: ShardMachine> ShardSide<S> {
+impl ShardSide {
     /// As [`ClientSockets::end_turn`], and hands the shard's orders to other threads.
     fn end_turn(&mut self, takes_requests: bool, engine: &mut Engine, now: Now, out: &mut shard::Effects) -> bool {
         let has_work = self.sockets.end_turn(takes_requests, &mut self.machine, engine, now, out);
         if let Some(logins) = &self.logins {
             out.logins.drain(..).for_each(|order| logins.submit(order));
         }
-        while let Some(order) = self.machine.take_list_order() {
-            self.list_words.submit(order);
+        if !out.lists.is_empty() {
+            out.lists.drain(..).for_each(|order| self.list_words.submit(order));
+        }
+        if !out.audit.is_empty() {
+            write_audit(self.audit_log.as_deref(), &mut out.audit, now);
         }
         has_work
     }
 }
 
+/// An embedded server has no audit log, whatever its settings say.
+fn write_audit(audit_log: Option<&AuditLog>, records: &mut Vec<Audited>, now: Now) {
+    match audit_log {
+        Some(audit_log) => audit_log.take(records, now),
+        None => records.clear(),
+    }
+}
+
 /// The replica, with its mail, its disk and its connections to other members.
-pub(crate) struct ReplicaSide<R> {
-    pub machine: R,
-    pub calls: MachineCalls<R, replica::Effects>,
+pub(crate) struct ReplicaSide {
+    pub machine: Replica,
+    pub calls: MachineCalls<Replica, replica::Effects>,
     /// One mailbox for each shard on another executor.
     pub from_shards: Vec<Inbox<ToReplica>>,
     pub to_shards: ShardMail,
@@ -104,7 +117,7 @@ pub(crate) struct ReplicaSide<R> {
     pub writer_log: Option<Arc<WriterLog>>,
 }
 
-impl<R: ReplicaMachine> ReplicaSide<R> {
+impl ReplicaSide {
     /// Whether another thread has news for the replica.
     fn has_news(&self) -> bool {
         self.disk.has_news()
@@ -116,9 +129,9 @@ impl<R: ReplicaMachine> ReplicaSide<R> {
 }
 
 /// The event loop, with the state machines that this thread hosts.
-pub(crate) struct Driver<S, R> {
-    shard: Option<ShardSide<S>>,
-    replica: Option<ReplicaSide<R>>,
+pub(crate) struct Driver {
+    shard: Option<ShardSide>,
+    replica: Option<ReplicaSide>,
     wake: Arc<Wake>,
     stop: Arc<Stop>,
     engine: Engine,
@@ -181,14 +194,13 @@ const WRITES_PER_CLOCK_READ: usize = 16;
 /// How long a stopping server waits for clients to read their last replies, in milliseconds.
 const LAST_REPLIES_MS: u64 = 1_000;
 
-const TICK_MS: u64 =
-    if shard::Shard::TICK_MS < replica::Replica::TICK_MS { shard::Shard::TICK_MS } else { replica::Replica::TICK_MS };
+const TICK_MS: u64 = if Shard::TICK_MS < Replica::TICK_MS { Shard::TICK_MS } else { Replica::TICK_MS };
 
-impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
+impl Driver {
     /// `spin_micros`: how long the driver polls for news before it sleeps; 0 if it shares its CPU.
     pub(crate) fn new(
-        shard: Option<ShardSide<S>>,
-        mut replica: Option<ReplicaSide<R>>,
+        shard: Option<ShardSide>,
+        mut replica: Option<ReplicaSide>,
         wake: Arc<Wake>,
         stop: Arc<Stop>,
         spin_micros: u64,
@@ -241,7 +253,6 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     pub(crate) fn run(mut self, initial_effects: replica::Effects, mut meter: Meter) {
         self.replica_out = initial_effects;
         self.carry_out_replica(clock::now());
-        self.shard.iter_mut().for_each(|shard| shard.machine.sample_requests());
         let mut last_work_at = clock::now().mono;
         loop {
             let now = clock::now();
@@ -305,11 +316,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             let ShardSide { machine, calls, sockets, from_replica, to_replica, audit_log, .. } = shard;
             if let Some(audit_log) = audit_log {
                 machine.refuse_writes(audit_log.refuses_writes() && audit_log.is_full());
-                if let Some(refused) = machine.refused_writes().filter(|it| !it.is_empty()) {
-                    audit_log.take(refused, now);
-                }
             }
-            let mut take_mail = |machine: &mut S, out: &mut shard::Effects| {
+            let mut take_mail = |machine: &mut Shard, out: &mut shard::Effects| {
                 if self.shard_mail.is_empty() && !from_replica.as_ref().is_some_and(Inbox::has_mail) {
                     return false;
                 }
@@ -448,9 +456,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             replica.machine.on_tick(now, &mut self.replica_out);
             replica.host.read_throttle.set_space_low(replica.machine.is_low_on_space());
             if let Some(log) = &replica.writer_log {
-                log.on_tick(replica.machine.is_short_of_room(), |needs_whole_chain| {
-                    replica.machine.take_writer_notes(needs_whole_chain)
-                });
+                let is_short_of_room = replica.machine.standing().is_some_and(|standing| standing.is_short);
+                log.on_tick(is_short_of_room, |needs_whole_chain| replica.machine.take_writer_notes(needs_whole_chain));
             }
         }
         self.shard_tick_due |= due && self.shard.is_some();
@@ -501,21 +508,15 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             did_work = true;
             replica.machine.on_disk(news, now, out);
         }
-        for news in replica.disk.take_space_reports() {
-            did_work = true;
-            replica.machine.on_room(news, now, out);
-        }
         for news in replica.journal_reader.iter().flat_map(JournalReader::take_news) {
             did_work = true;
-            replica.machine.on_stretch(news, now, out);
+            replica.machine.on_read(ReadNews::Stretch(news), now, out);
         }
         if replica.disk.reloads.has_news() {
             did_work = true;
-            replica.disk.reloads.take_news().into_iter().for_each(|state| replica.machine.on_reloaded(state, now, out));
-        }
-        if let Some(outcome) = replica.disk.progress_writer.take_rewound() {
-            did_work = true;
-            replica.machine.on_rewound(outcome, now, out);
+            for state in replica.disk.reloads.take_news() {
+                replica.machine.on_read(ReadNews::Reloaded(Box::new(state)), now, out);
+            }
         }
         replica.calls.run(&mut replica.machine, now, out);
         if !self.announced_serving && replica.machine.may_serve() {
@@ -524,7 +525,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         }
         replica.machine.on_turn_end(now, out);
         self.carry_out_replica(now);
-        self.replica.iter_mut().for_each(|replica| replica.disk.progress_writer.update(replica.machine.ledger()));
+        if let Some(ReplicaSide { machine, disk, .. }) = &mut self.replica {
+            disk.progress_writer.update(Ledger { progress: machine.progress(), identity: machine.identity() });
+        }
         self.deliver_to_shards();
         if let Some(shard) = &mut self.shard {
             for mail in self.shard_mail.drain(..) {
@@ -543,36 +546,25 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             peers.carry_out(&mut self.replica_out.peer, &self.engine.poller, now);
             peers.flush();
         }
-        // A synchronization will replace the journal. Preserve the old files for the history before any is deleted.
-        if let Some(succession) = self.replica_out.succession.take() {
-            replica.disk.preserve_history(succession);
-        }
         for effect in self.replica_out.disk.drain(..) {
             replica.disk.submit(effect);
         }
-        if let Some(order) = self.replica_out.rewind.take() {
-            replica.disk.progress_writer.rewind(order);
-        }
-        // A request to free and measure disk space.
-        if let Some(order) = self.replica_out.room.take() {
-            replica.disk.measure(order);
-        }
-        for effect in self.replica_out.stretches.drain(..) {
-            replica.journal_reader.as_ref().expect("only members of an ensemble have learners").submit(effect);
+        for effect in self.replica_out.reads.drain(..) {
+            match effect {
+                ReadEffect::Stretch(effect) => {
+                    replica.journal_reader.as_ref().expect("only members of an ensemble have learners").submit(effect)
+                }
+                ReadEffect::Reload(order) => replica.disk.reloads.submit(*order),
+            }
         }
         for (to, mail) in self.replica_out.mail.drain(..) {
             replica.to_shards.push(to, mail);
         }
-        if !self.replica_out.audit.is_empty()
-            && let Some(audit_log) = &replica.audit_log
-        {
-            audit_log.take(&mut self.replica_out.audit, now);
+        if !self.replica_out.audit.is_empty() {
+            write_audit(replica.audit_log.as_deref(), &mut self.replica_out.audit, now);
         }
         if let Some(halt) = self.replica_out.halt.take() {
             self.stop.halt(halt.0);
-        }
-        if let Some(what) = self.replica_out.reload.take() {
-            replica.disk.reloads.submit(replica.machine.reload_order(what));
         }
     }
 
@@ -746,7 +738,7 @@ fn deferrable_change_count(mail: &ToShard, shard: ShardId) -> Option<usize> {
 /// Passes the shards' mail to the replica for at most one turn's time budget. A shorter time would shrink the batches
 /// and make writes more expensive.
 fn feed_replica(
-    machine: &mut impl ReplicaMachine,
+    machine: &mut Replica,
     replica_backlog: &mut VecDeque<ToReplica>,
     now: Now,
     out: &mut replica::Effects,

@@ -3,7 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `driver.rs` | the loop: each turn feeds the machines and carries out their effects |
-//! | `machines.rs` | what the driver calls on a machine, and the control thread's calls |
+//! | `calls.rs` | what the driver calls on a machine, and the control thread's calls |
 //! | `engine/` | epoll, io_uring and timers |
 //! | `placement.rs`, `backend.rs` | starts the thread on its CPU; says which engine it got, and why |
 //! | `mailbox.rs` | mail between executors |
@@ -19,13 +19,13 @@
 //! This module transports messages and bytes. The state machines in `ringkeeper-machines` interpret them.
 
 pub(crate) mod backend;
+pub(crate) mod calls;
 pub(crate) mod driver;
 #[allow(unsafe_code)]
 pub(crate) mod engine;
 #[allow(unreachable_pub, reason = "tests/components/loom exports it")]
 pub(crate) mod helper;
 pub(crate) mod kerberos;
-pub(crate) mod machines;
 #[allow(unreachable_pub, reason = "tests/components/loom exports it")]
 pub(crate) mod mailbox;
 pub(crate) mod meter;

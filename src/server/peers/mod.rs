@@ -31,6 +31,7 @@ mod listen;
 mod local_users;
 pub(crate) mod oracle;
 mod rebind;
+mod receiver;
 pub(crate) mod resolve;
 mod routes;
 mod sasl;
@@ -55,6 +56,7 @@ pub(crate) use listen::{BindError, PeerPorts, RETRY_PAUSE_MS, Unbound, bind_all}
 pub(crate) use local_users::LocalUsers;
 use oracle::Oracle;
 pub(crate) use rebind::{RebindSetup, Rebinder, Rebound};
+use receiver::PeerReceiver;
 use resolve::Resolver;
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_state::journal::DiskNews;
@@ -67,7 +69,6 @@ use crate::clients::accept::KeepAlive;
 use crate::clients::sockets::reset_on_close;
 use crate::disk::epochs::{EpochWriter, NotPersisted, Persist};
 use crate::executor::engine::{Interest, Poller, Ready};
-use crate::executor::machines::ReplicaMachine;
 
 /// The sockets of this member's links. Runs on the replication core.
 pub(crate) struct Peers {
@@ -301,7 +302,7 @@ impl Peers {
     /// news.
     pub(crate) fn receive(
         &mut self,
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         poller: &Poller,
         now: Now,
         out: &mut Effects,
@@ -326,7 +327,9 @@ impl Peers {
             match news {
                 Ok(news) => self.report(replica, news, poller, now, out),
                 // The disk is full, and the write is being retried.
-                Err(NotPersisted::DiskFull(disk_full_report)) => replica.on_room(disk_full_report, now, out),
+                Err(NotPersisted::DiskFull(disk_full_report)) => {
+                    replica.on_disk(DiskNews::Room(disk_full_report), now, out)
+                }
                 Err(NotPersisted::Failed(error)) => replica.on_disk(DiskNews::Failed(error.to_string()), now, out),
             }
         }
@@ -496,7 +499,7 @@ impl Peers {
         &mut self,
         id: LinkId,
         event: LinkEvent,
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         poller: &Poller,
         now: Now,
         out: &mut Effects,
@@ -522,7 +525,7 @@ impl Peers {
 
     fn report(
         &mut self,
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         news: PeerNews<'_>,
         poller: &Poller,
         now: Now,

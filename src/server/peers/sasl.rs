@@ -14,8 +14,8 @@ use ringkeeper_wire::base::{LinkId, Now};
 use super::{MemberTickets, Peers};
 use crate::executor::engine::Poller;
 use crate::executor::kerberos::{self, Logins, Side};
-use crate::executor::machines::ReplicaMachine;
 use crate::executor::wake::Wake;
+use crate::peers::PeerReceiver;
 
 /// The guard and its Kerberos threads: one for incoming logins, and one for each host that this member connects to. A
 /// login that waits for the KDC thus delays no login with another host.
@@ -93,7 +93,7 @@ impl Peers {
     /// it (`Nothing`), or replaces it.
     pub(super) fn report_through_sasl(
         &mut self,
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         news: PeerNews<'_>,
         poller: &Poller,
         now: Now,
@@ -105,13 +105,7 @@ impl Peers {
         }
     }
 
-    fn report_filtered(
-        &mut self,
-        replica: &mut impl ReplicaMachine,
-        filtered: GuardedNews,
-        now: Now,
-        out: &mut Effects,
-    ) {
+    fn report_filtered(&mut self, replica: &mut impl PeerReceiver, filtered: GuardedNews, now: Now, out: &mut Effects) {
         // If an incoming link has just authenticated, the replica must learn of the link before it gets its bytes.
         if let Some(link) = self.guard.as_mut().and_then(|guarded| guarded.guard.take_proven()) {
             self.on_authenticated(link, replica, now, out);
@@ -124,13 +118,7 @@ impl Peers {
     }
 
     /// Gives the guard the answers of Kerberos, and closes the dialled links whose login has failed.
-    pub(super) fn poll_sasl(
-        &mut self,
-        replica: &mut impl ReplicaMachine,
-        poller: &Poller,
-        now: Now,
-        out: &mut Effects,
-    ) {
+    pub(super) fn poll_sasl(&mut self, replica: &mut impl PeerReceiver, poller: &Poller, now: Now, out: &mut Effects) {
         let Some(guarded) = &self.guard else { return };
         let tickets: Vec<_> = guarded.threads().flat_map(Logins::take_news).collect();
         for (link, news) in tickets {

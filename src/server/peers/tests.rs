@@ -1,7 +1,6 @@
 //! Tests the links between two members on loopback. Each member has its own poller, and the test runs its event loop.
 
 mod allowlist;
-mod driver;
 mod last_addresses;
 mod tls;
 
@@ -19,8 +18,8 @@ use ringkeeper_wire::base::{PeerAddress, Zxid, limits};
 
 use super::*;
 use crate::disk::epochs;
-use crate::executor::machines::ReplicaMachine;
 use crate::executor::wake::Wake;
+use crate::peers::PeerReceiver;
 
 /// The timeout of every wait. It is long, so that only a hang fails a test on a busy machine.
 pub(super) const TIMEOUT_MS: u64 = 120_000;
@@ -50,31 +49,17 @@ pub(super) struct Machine {
     pub closes: bool,
 }
 
-impl ReplicaMachine for Machine {
-    fn on_mail(&mut self, _: ToReplica, _: Now, _: &mut Effects) {}
-    fn on_turn_end(&mut self, _: Now, _: &mut Effects) {}
+impl PeerReceiver for Machine {
     fn on_disk(&mut self, news: DiskNews, _: Now, _: &mut Effects) {
-        if let DiskNews::Failed(what) = news {
-            panic!("{what}");
-        }
+        panic!("{news:?}");
     }
-    fn on_tick(&mut self, _: Now, _: &mut Effects) {}
-    fn on_host(&mut self, _: HostFacts) {}
-    fn reload_order(&self, _: Reload) -> ReloadOrder {
-        unreachable!("it asks for no reload")
+    fn on_keys(&mut self, _: Option<[u8; 32]>, _: [u8; 32]) {}
+    fn on_own_address(&mut self, _: IpAddr) {}
+    fn members_key(&self) -> Option<&[u8; 32]> {
+        None
     }
-    fn on_stretch(&mut self, _: StretchNews, _: Now, _: &mut Effects) {}
-    fn last_logged(&self) -> Zxid {
-        Zxid::ZERO
-    }
-    fn last_durable(&self) -> Zxid {
-        Zxid::ZERO
-    }
-    fn may_serve(&self) -> bool {
-        true
-    }
-    fn leads(&self) -> bool {
-        false
+    fn session_secret(&self) -> Option<&ringkeeper_state::session::Secret> {
+        None
     }
     fn on_dial_failed(&mut self, link: LinkId, why: &str) {
         assert!(!self.events.contains(&(link.0, Event::Closed)), "the reason comes first");
@@ -108,7 +93,7 @@ pub(super) struct Member {
     pub machine: Machine,
     out: Effects,
     pub election: SocketAddr,
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
 }
 
 fn names(host: &str) -> io::Result<Vec<IpAddr>> {
@@ -159,7 +144,7 @@ impl Member {
         let mut peers = Peers::new(listeners, resolver, callers, handshaker, epochs, None, KeepAlive::On);
         let poller = Poller::new().unwrap();
         peers.register(&poller).unwrap();
-        Member { peers, poller, machine: Machine::default(), out: Effects::default(), election, _folder: folder }
+        Member { peers, poller, machine: Machine::default(), out: Effects::default(), election, folder }
     }
 
     pub(super) fn with_peers(mut self, change: impl FnOnce(Peers) -> Peers) -> Member {
@@ -551,4 +536,18 @@ fn only_members_may_call() {
     }
     assert!(b.machine.events.is_empty());
     assert!(matches!(unknown.read(&mut [0; 9]), Ok(0) | Err(_)), "it is hung up on");
+}
+
+#[test]
+fn epoch_files_are_written_and_reported_in_order() {
+    let mut member = Member::new();
+    let writes = Vec::from_iter((1..=40).flat_map(|epoch| [(EpochFile::Accepted, epoch), (EpochFile::Current, epoch)]));
+    writes.iter().for_each(|&(file, epoch)| member.wants(PeerEffect::WriteEpoch { file, epoch }));
+    until(&mut [&mut member], |it| it[0].machine.events.len() >= writes.len());
+    assert_eq!(
+        member.machine.events,
+        Vec::from_iter(writes.iter().map(|&(file, epoch)| (0, Event::Epoch(file, epoch))))
+    );
+    let on_disk = epochs::read(member.folder.path()).unwrap();
+    assert_eq!((on_disk.accepted, on_disk.current, on_disk.current_tmp), (Some(40), Some(40), None));
 }

@@ -25,8 +25,8 @@ use crate::clients::keyring::Keyring;
 use crate::clients::sockets::reset_on_close;
 use crate::executor::engine::Poller;
 use crate::executor::helper::Helper;
-use crate::executor::machines::ReplicaMachine;
 use crate::executor::wake::Wake;
+use crate::peers::PeerReceiver;
 
 /// The TLS settings of the ports for members.
 #[derive(Clone)]
@@ -350,7 +350,7 @@ impl Peers {
     /// Handles finished handshakes. Returns whether there were any.
     pub(super) fn take_handshakes(
         &mut self,
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         poller: &Poller,
         now: Now,
         out: &mut Effects,
@@ -408,7 +408,7 @@ impl Peers {
         &mut self,
         id: LinkId,
         records: &[u8],
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         poller: &Poller,
         now: Now,
         out: &mut Effects,

@@ -18,7 +18,7 @@ use super::transport::Transport;
 use super::{Link, LinkEvent, LinkState, Listener, Peers, TokenOwner, conn, token, warn_throttled};
 use crate::clients::sockets::reset_on_close;
 use crate::executor::engine::{Interest, Poller};
-use crate::executor::machines::ReplicaMachine;
+use crate::peers::PeerReceiver;
 
 /// The limit of accepted links: a hostile peer must not take the descriptors that the journal needs.
 pub(super) const ACCEPTED_MAX: usize = 512;
@@ -33,7 +33,7 @@ pub(super) const LINGERING_MAX: usize = 128;
 impl Peers {
     pub(super) fn accept(
         &mut self,
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         poller: &Poller,
         now: Now,
         out: &mut Effects,
@@ -73,7 +73,7 @@ impl Peers {
     fn on_verdict(
         &mut self,
         verdict: Verdict,
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         poller: &Poller,
         now: Now,
         out: &mut Effects,
@@ -168,7 +168,7 @@ impl Peers {
     /// Reads one chunk from each ready link, and reports it. Returns whether anything was reported.
     pub(super) fn read(
         &mut self,
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         poller: &Poller,
         now: Now,
         out: &mut Effects,

@@ -22,7 +22,7 @@ use crate::clients::sockets::reset_on_close;
 use crate::disk::dynamic_config::{ZooCfg, read_key};
 use crate::disk::epochs::Persist;
 use crate::executor::engine::Poller;
-use crate::executor::machines::ReplicaMachine;
+use crate::peers::PeerReceiver;
 
 /// How long a caller may take to show a card, which it sends at once.
 const CARD_TIMEOUT_MS: u64 = 1_000;
@@ -74,13 +74,7 @@ impl Peers {
     }
 
     /// Gives the replica the news, unless it concerns an unauthenticated link or a refused learner.
-    pub(super) fn deliver(
-        &mut self,
-        replica: &mut impl ReplicaMachine,
-        news: PeerNews<'_>,
-        now: Now,
-        out: &mut Effects,
-    ) {
+    pub(super) fn deliver(&mut self, replica: &mut impl PeerReceiver, news: PeerNews<'_>, now: Now, out: &mut Effects) {
         match news {
             PeerNews::Bytes { link, bytes } if !self.passes_id_check(link, bytes, now) => {}
             _ if self.unauthenticated.is_empty() => replica.on_peer(news, now, out),
@@ -144,7 +138,7 @@ impl Peers {
     pub(super) fn on_authenticated(
         &mut self,
         link: LinkId,
-        replica: &mut impl ReplicaMachine,
+        replica: &mut impl PeerReceiver,
         now: Now,
         out: &mut Effects,
     ) {
@@ -220,7 +214,7 @@ impl MembershipKeys {
 
 impl Peers {
     /// Gives the replica the stored key on the first call. Stores the replica's key whenever it changes.
-    pub(super) fn persist_key(&mut self, replica: &mut impl ReplicaMachine) {
+    pub(super) fn persist_key(&mut self, replica: &mut impl PeerReceiver) {
         let Some(keys) = &mut self.keys else { return };
         keys.own_address.take().into_iter().for_each(|address| replica.on_own_address(address));
         if let Some(candidate_key) = keys.candidate_key.take() {

@@ -1,5 +1,4 @@
-//! The server's entry point. It derives the settings of the replica and the shards from the configuration, loads the
-//! data, and runs the server through `serve.rs`.
+//! The server's entry point. It opens the keys, loads the data, and runs the server through `serve.rs`.
 
 use std::cell::Cell;
 use std::hash::RandomState;
@@ -11,18 +10,16 @@ use ringkeeper_auth::sasl::{Mechanism, Principals};
 use ringkeeper_auth::tls;
 use ringkeeper_config::{AuthConfig, Config, Machine, Placement, memory, rewrite};
 use ringkeeper_machines::replica::{
-    self, BootMedia, EmptyDisk, Epochs, JournalProgress, ReaperSettings, Replica, SnapshotSettings, StartTimes,
-    TreeLimit,
+    self, BootMedia, EmptyDisk, Epochs, ReaperSettings, Replica, SnapshotSettings, StartTimes, TreeLimit,
 };
 use ringkeeper_machines::shard::{self, Authenticator, ConnectionThrottle, Pool, Shard};
-use ringkeeper_state::journal::SegmentId;
+use ringkeeper_state::journal::{JournalProgress, SegmentId};
 use ringkeeper_state::prep::Rules;
 use ringkeeper_state::snapshot::{Loaded, SnapshotError};
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_state::tree::auth::AuthRules;
-use ringkeeper_sys::durable;
 use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
-use ringkeeper_sys::{clock, random};
+use ringkeeper_sys::{clock, durable, random};
 use ringkeeper_wire::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 
 use super::affinity::Background;
@@ -32,7 +29,8 @@ use super::ensemble::{ensemble_settings, peer_setup};
 use super::host::{Gauge, Host, user_name};
 use super::log::Log;
 use super::reload::{Reloader, Source};
-use super::serve::{Booted, Extras, ServeError, Setup, serve_with};
+use super::serve::{Booted, ServeError, Setup, serve};
+use super::settings::{auth_rules, peer_output_bytes_max, replica_settings, shard_settings};
 use super::signals::StopSignals;
 use super::{history, http, logins};
 use crate::clients::accept::{ConnectionLimits, TlsMode, ipv6_exists};
@@ -65,12 +63,11 @@ pub fn run_server(config: &Config, placement: &Placement, source: Source) -> Res
     ended
 }
 
-/// Opens keys and keytabs, and runs the server. `serve_with` gets three callbacks: one loads the data, one receives the
+/// Opens keys and keytabs, and runs the server. `serve` gets three callbacks: one loads the data, one receives the
 /// handles of the state machines, and one runs when clients are first served.
 ///
 /// Before a purge, the replica asks the history thread which old snapshots to keep. If that thread cannot start,
-/// `spare_history(false)` turns the question off. `delegate_lists` has the HTTP thread produce the long listings of
-/// four-letter words.
+/// `spare_history(false)` turns the question off.
 fn boot_and_serve(
     config: &Config,
     placement: &Placement,
@@ -83,28 +80,25 @@ fn boot_and_serve(
     let clients_keys = secure.is_on().then(|| open_keyring(&secure.tls)).transpose()?;
     let members_keys = config.members_tls().map(open_keyring).transpose()?;
     let kerberos = open_logins(config)?;
+    let peers = peer_setup(config, members_keys.clone());
+    let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
+    let host_names = peers.as_ref().and_then(|it| it.manners.as_ref()?.host_names.clone());
+    let failed_logins = shard::FailedLogins::default();
+    let mut gauges = gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned());
+    gauges.extend(logins::client_gauges(config, &failed_logins));
+    gauges.extend(logins::prepare_tickets(config, &reloader.board));
+    let mut host = Host::new(config, &dirs, gauges);
+    host.certificates = Certificates::new(clients_keys.iter().chain(&members_keys).cloned());
+    let (boot_host, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
+    let (board, bounds) = (reloader.board.clone(), reloader.history.clone());
+    let list_words = ringkeeper_http::ListWords::default();
     let setup = Setup {
         keyring: clients_keys.clone(),
         kerberos: kerberos.clone(),
         admission: reloader.admission.clone(),
-        host: reloader.board.clone(),
-        trail: audit_log.cloned(),
-        peers: peer_setup(config, members_keys.clone()),
-        ..plain_setup(config, places(placement))
-    };
-    let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
-    let host_names = setup.peers.as_ref().and_then(|it| it.manners.as_ref()?.host_names.clone());
-    let failed_logins = shard::FailedLogins::default();
-    let mut gauges = gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned());
-    gauges.extend(logins::client_gauges(config, &failed_logins));
-    gauges.extend(logins::prepare_tickets(config, &setup.host));
-    let mut host = Host::new(config, &dirs, gauges);
-    host.certificates = Certificates::new(clients_keys.iter().chain(&members_keys).cloned());
-    let (boot_host, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
-    let (board, bounds) = (setup.host.clone(), reloader.history.clone());
-    let list_words = ringkeeper_http::ListWords::default();
-    let extras = Extras {
-        stopper: None,
+        board: board.clone(),
+        audit_log: audit_log.cloned(),
+        peers,
         handshake_rules: HandshakeRules::new(config),
         stop_delay_ms: config.client.stop_delay_ms,
         packs_journal: config.journal.pack_journal,
@@ -112,13 +106,16 @@ fn boot_and_serve(
         journal_cpus: background.as_ref().map(Background::journal_cpus),
         host: Some(host),
         trimmer: super::heap::Trimmer::new(),
-        peer_output_bytes_max: Some(peer_output_bytes_max(config)),
         machines: machines.clone(),
         list_words: list_words.clone(),
+        ..plain_setup(config, places(placement))
     };
-    serve_with(
+    let shard_settings = |shard| shard::Settings {
+        failed_logins: failed_logins.clone(),
+        ..shard_settings(config, kerberos.as_deref(), shard, shard_count)
+    };
+    serve(
         setup,
-        extras,
         |dirs, now| {
             // Start threads only now that the stop signals are blocked, so that no thread receives them.
             audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string()))?;
@@ -130,15 +127,11 @@ fn boot_and_serve(
                 tracing::warn!(code = "RK1302", %error, "cannot start the thread that checks members' certificates");
             }
             watch_certificates(config, clients_keys, members_keys);
-            let read = || boot(dirs, directory_state, config, kerberos.as_deref(), shard_count, now);
+            let read = || boot(dirs, directory_state, config, shard_count, shard_settings, now);
             let mut booted = Background::with_executors_cpus(background.as_ref(), read).map_err(ServeError::Boot)?;
             if let Err(error) = history::start(config, &machines, &bounds, &board) {
                 tracing::warn!(code = "RK1302", %error, "cannot start the history thread: a purge may delete history");
                 booted.replica.spare_history(false);
-            }
-            for shard in &mut booted.shards {
-                shard.delegate_lists();
-                shard.record_failed_logins(failed_logins.clone());
             }
             // Provide the facts for `envi` and `conf` now, because a client may ask before their first refresh.
             booted.replica.on_host(boot_host.facts());
@@ -167,7 +160,7 @@ fn watch_certificates(config: &Config, clients_keys: Option<Arc<Keyring>>, membe
     }
 }
 
-/// For a standalone server without keys.
+/// For a standalone server without keys, and without the threads that would outlive it.
 fn plain_setup(config: &Config, places: Vec<Place>) -> Setup {
     Setup {
         places,
@@ -184,9 +177,20 @@ fn plain_setup(config: &Config, places: Vec<Place>) -> Setup {
         slow_write_ms: config.journal.fsync_warning_threshold_ms,
         spin_micros: u64::from(config.cores.spin_before_park_us),
         engine: config.cores.engine,
-        host: Arc::default(),
-        trail: None,
+        board: Arc::default(),
+        audit_log: None,
         peers: None,
+        stopper: None,
+        handshake_rules: HandshakeRules::default(),
+        stop_delay_ms: 0,
+        packs_journal: false,
+        history_settings: None,
+        journal_cpus: None,
+        host: None,
+        trimmer: None,
+        peer_output_bytes_max: peer_output_bytes_max(config),
+        machines: Default::default(),
+        list_words: Default::default(),
     }
 }
 
@@ -197,11 +201,14 @@ pub(super) fn run_embedded(
     ready: impl FnOnce(ringkeeper_http::CallSender<Replica, replica::Effects>),
 ) -> Result<(), ServeError> {
     let (directory_state, calls) = (DirectoryState::in_directories(config).map_err(ServeError::Boot)?, Cell::new(None));
-    serve_with(
-        plain_setup(config, vec![Place { cpu: None, replica: true, shard: Some(0), may_spin: false }]),
-        Extras { stopper: Some(StopSignals::from_socket(stopper)), ..Extras::default() },
+    let setup = plain_setup(config, vec![Place { cpu: None, replica: true, shard: Some(0), may_spin: false }]);
+    serve(
+        Setup { stopper: Some(StopSignals::from_socket(stopper)), ..setup },
         |dirs, now| {
-            let mut booted = boot(dirs, &directory_state, config, None, 1, now).map_err(ServeError::Boot)?;
+            // There is no control thread.
+            let shard_settings =
+                |shard| shard::Settings { delegates_lists: false, ..shard_settings(config, None, shard, 1) };
+            let mut booted = boot(dirs, &directory_state, config, 1, shard_settings, now).map_err(ServeError::Boot)?;
             // There is no history thread, so the purge must not wait for it.
             booted.replica.spare_history(false);
             booted.replica.on_host(Host::new(config, dirs, Vec::new()).facts());
@@ -306,21 +313,21 @@ fn boot(
     dirs: &DataDirs,
     directory_state: &DirectoryState,
     config: &Config,
-    kerberos: Option<&KerberosAcceptor>,
     shard_count: u16,
+    shard_settings: impl Fn(u16) -> shard::Settings,
     now: Now,
-) -> Result<Booted<Shard, Replica>, String> {
+) -> Result<Booted, String> {
     let mut settings = replica_settings(config, shard_count);
     // A member with an empty disk may vote only if it is new. The file `initialize` says that it is. Signs of earlier
     // data override that below.
-    if let Some(ensemble) = &mut settings.base.ensemble
+    if let Some(ensemble) = &mut settings.ensemble
         && dirs.take_initialize()?
     {
         ensemble.empty_disk = EmptyDisk::IsNew;
     }
     // The label records which ensemble the data belongs to. `identity::adopt` checks and rewrites it.
     let label = if config.ensemble.is_some() { dirs.label()? } else { identity::read_for_standalone(dirs)? };
-    if let Some(ensemble) = settings.base.ensemble.as_mut().filter(|_| directory_state.had_data_before()) {
+    if let Some(ensemble) = settings.ensemble.as_mut().filter(|_| directory_state.had_data_before()) {
         ensemble.empty_disk = EmptyDisk::IsNotNew;
     }
     // Log what the directories contained, and mark Apache's files as leftovers.
@@ -335,7 +342,7 @@ fn boot(
         snapshot_read: Cell::new(false),
         snapshot_loaded_at: Cell::new(None),
     };
-    let mut booted = replica::boot_with(&media, &settings, random::seed(), now).map_err(|error| error.to_string())?;
+    let mut booted = replica::boot(&media, settings, random::seed(), now).map_err(|error| error.to_string())?;
     identity::adopt(dirs, label, &mut booted)?;
     if booted.damaged.is_none() {
         dirs.withdraw_unused_copies();
@@ -359,25 +366,18 @@ fn boot(
     }
     warn_of_long_values(&booted.replica, config);
     let applied = booted.replica.last_committed();
-    let pool = Pool::default();
     let passwords = super::session_secret::passwords(config, dirs, &mut booted.replica);
+    let pool = Pool::default();
     let shards = (0..shard_count)
         .map(|shard| {
-            let settings = shard::Settings {
-                passwords: passwords.clone(),
-                ..shard_settings(config, kerberos, shard, shard_count)
-            };
-            let mut shard = Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool);
-            shard.linearize_reads(config.client.has_linearizable_reads);
-            shard.name_principals_by(config.auth.name_rules.clone().unwrap_or_default());
-            shard.set_access_files(access_files(config), config.access.mode, now.mono);
-            shard.accept_late_logins();
-            // Hide the ClickHouse Keeper feature flags that the operator has listed.
-            shard.withhold_flags(config.client.withheld_keeper_flags);
+            let settings =
+                shard::Settings { passwords: passwords.clone(), pool: Some(pool.clone()), ..shard_settings(shard) };
+            let mut shard = Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono);
+            shard.load_access_rules(access_files(config), config.access.mode, now.mono);
             shard
         })
         .collect();
-    Ok(Booted { replica: booted.replica, shards, says: booted.effects })
+    Ok(Booted { replica: booted.replica, shards, effects: booted.effects })
 }
 
 fn warn_of_long_values(replica: &Replica, config: &Config) {
@@ -454,163 +454,5 @@ impl BootMedia for TimedMedia<'_> {
     }
     fn progress_files(&self) -> io::Result<Vec<JournalProgress>> {
         self.dirs.progress_files()
-    }
-}
-
-fn auth_rules(auth: &AuthConfig) -> AuthRules {
-    AuthRules {
-        skip_acl: auth.skip_acl,
-        digest_enabled: auth.digest_enabled,
-        digest_alg: auth.digest_algorithm,
-        super_digest: auth.super_digest.clone(),
-        x509_enabled: auth.x509_enabled,
-        x509_super: auth.x509_super.clone(),
-        sasl_enabled: auth.sasl_enabled,
-        sasl_supers: auth.sasl_supers.clone(),
-        sasl_anybody: auth.sasl_anybody.clone(),
-    }
-}
-
-/// With early commit, a follower that forms a quorum with the leader commits without waiting for COMMIT. It is used
-/// from this round-trip time on. Below it, the extra packet costs about as much as it saves.
-const EARLY_COMMIT_FROM_US: u64 = 500;
-
-pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::ReplicaSettings {
-    replica::ReplicaSettings {
-        base: base_settings(config, shard_count),
-        tree_limit: tree_limit(config),
-        purges_when_full: config.journal.purge_when_full,
-        snapshots_by_bytes: config.snapshots_by_bytes(),
-        spares_history: config.history.is_on(),
-        election_hold_ms: config.quorum.election_hold_ms,
-        leader_timeout_ms: config.quorum.leader_timeout_ms,
-        early_commit_from_us: config.quorum.commits_early.then_some(EARLY_COMMIT_FROM_US),
-        leader_priority: config.quorum.leader_priority,
-        // A learner's synchronization may fill only half of its link's queue.
-        backlog_bytes_max: peer_output_bytes_max(config) / 2,
-        apache_limits: apache_limits(config),
-        apache_keeps_ttl_znodes: config.znode.apache_keeps_ttl_znodes(),
-    }
-}
-
-fn peer_output_bytes_max(config: &Config) -> usize {
-    memory::peer_output_bytes_max(memory::available(&Machine), config.client.field_bytes_max())
-}
-
-/// The size limits of members that run Apache ZooKeeper, if they are configured and lower than this server's.
-fn apache_limits(Config { client, .. }: &Config) -> Option<replica::ApacheLimits> {
-    let request_bytes = client.apache_max_buffer_bytes.filter(|bytes| *bytes < client.jute_max_buffer_bytes)? as usize;
-    // By default the extra size equals a server's own jute.maxbuffer. So assume no more than Apache's limit for it.
-    let extra_bytes = request_bytes.min(client.jute_max_buffer_extra_bytes as usize);
-    Some(replica::ApacheLimits { request_bytes, record_bytes: request_bytes + extra_bytes })
-}
-
-fn base_settings(config: &Config, shard_count: u16) -> replica::Settings {
-    let (journal, znode) = (&config.journal, &config.znode);
-    let never_used_ms = znode.container_max_never_used_interval_ms;
-    replica::Settings {
-        ensemble: ensemble_settings(config),
-        rules: Rules {
-            auth: auth_rules(&config.auth),
-            extended_types: znode.keeps_ttl_znodes(),
-            enforce_quota: config.auth.enforce_quota,
-        },
-        hash_secret: HashSecret::of(&RandomState::new()),
-        znodes_at_once: limits::ZNODES_AT_ONCE,
-        tick_ms: u64::from(config.client.tick_time_ms),
-        // Session ids start with this byte: 1 on a standalone server regardless of myid (parity SE-02), otherwise the
-        // low byte of the member's id.
-        server_id: config.ensemble.as_ref().map_or(1, |ensemble| ensemble.my_id as u8),
-        shard_count,
-        segment_bytes: journal.segment_bytes().max(limits::SEGMENT_BYTES_MIN),
-        record_bytes_max: config.client.field_bytes_max().min(limits::RECORD_BYTES_MAX),
-        multi_ops_max: znode.multi_ops_max,
-        reconfig_enabled: config.quorum.reconfig_enabled,
-        slow_sync_ms: journal.fsync_warning_threshold_ms,
-        audits: config.audit.is_on,
-        digest: journal.digest_enabled,
-        close_session_lists_ephemerals: journal.close_session_txn_enabled,
-        heal_from_peers: config.ensemble.is_some(),
-        commit_log_count: if config.ensemble.is_some() { config.quorum.commit_log_count as usize } else { 0 },
-        snapshots: SnapshotSettings {
-            snap_count: u64::from(journal.snap_count),
-            snap_bytes: journal.snap_size_limit_bytes,
-            retain_count: journal.snap_retain_count as usize,
-            purge_interval_ms: (journal.purge_interval_ms > 0).then_some(journal.purge_interval_ms),
-        },
-        reaper: ReaperSettings {
-            check_interval_ms: u64::from(znode.container_check_interval_ms),
-            max_per_minute: u64::from(znode.container_max_per_minute),
-            max_never_used_ms: (never_used_ms > 0).then_some(never_used_ms),
-        },
-    }
-}
-
-fn tree_limit(config: &Config) -> TreeLimit {
-    let bytes = config.znode.tree_memory_bytes;
-    TreeLimit { bytes: if bytes == 0 { u64::MAX } else { bytes }, error: config.znode.tree_full_error }
-}
-
-fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard::Login> {
-    let judge = match (&auth.login.as_ref()?.mechanism, kerberos) {
-        (Mechanism::DigestMd5(users), _) => Authenticator::DigestMd5 { users: users.clone(), nonces: random::nonces() },
-        (Mechanism::Kerberos(_), kerberos) => {
-            let default_realm = kerberos?.default_realm.clone();
-            Authenticator::Kerberos(Principals { default_realm, ..auth.principals.clone() })
-        }
-    };
-    Some(shard::Login { judge, keeps_failed: auth.keeps_sasl_failed })
-}
-
-pub(super) fn shard_settings(
-    config: &Config,
-    kerberos: Option<&KerberosAcceptor>,
-    shard: u16,
-    shard_count: u16,
-) -> shard::Settings {
-    let (client, throttle) = (&config.client, &config.client.connection_throttle);
-    let opens_local_sessions = config.ensemble.is_some() && config.quorum.local_sessions_enabled;
-    shard::Settings {
-        shard: ShardId(shard),
-        shard_count,
-        // A member accepts clients only once it has a leader.
-        serves_from_start: config.ensemble.is_none(),
-        frame_bytes_max: client.jute_max_buffer_bytes as usize,
-        refuses_oversized_writes: client.refuses_oversized_writes,
-        field_bytes_max: client.field_bytes_max(),
-        session_timeout_min_ms: client.min_session_timeout_ms as i32,
-        session_timeout_max_ms: client.max_session_timeout_ms as i32,
-        sessionless_timeout_ms: u64::from(client.sessionless_cnxn_timeout_ms),
-        auth: auth_rules(&config.auth),
-        passwords: config.auth.passwords.clone(),
-        ensemble_names: config.auth.ensemble_enabled.then(|| config.auth.ensemble_names.clone()),
-        login: login(&config.auth, kerberos),
-        enforced_schemes: config.auth.enforce_auth_schemes.clone(),
-        outstanding_max: client.global_outstanding_limit,
-        large_request_bytes: client.large_request_threshold_bytes.map(|bytes| bytes as usize),
-        large_requests_bytes_max: client.large_request_max_bytes as usize,
-        connection_throttle: ConnectionThrottle {
-            tokens: throttle.tokens,
-            fill_time_ms: u64::from(throttle.fill_time_ms),
-            fill_count: throttle.fill_count,
-            freeze_time_ms: throttle.freeze_time_ms.map(u64::from),
-            drop_increase: throttle.drop_increase,
-            drop_decrease: throttle.drop_decrease,
-            decrease_ratio: throttle.decrease_ratio,
-            weighted: throttle.weight_enabled,
-            new_session_weight: match opens_local_sessions {
-                true => throttle.local_session_weight,
-                false => throttle.global_session_weight,
-            },
-            renew_session_weight: throttle.renew_session_weight,
-        },
-        request_throttle_max: client.request_throttle.max_requests,
-        throttled_op_wait_ms: u64::from(client.request_throttle.throttled_op_wait_time_ms),
-        slow_ms: client.slow_request_ms.unwrap_or(u64::MAX),
-        words: client.four_letter_words,
-        allowance: client.allowance,
-        turn_nanos: limits::TURN_NANOS,
-        visit_nanos: limits::VISIT_NANOS,
-        entries_at_once: limits::ENTRIES_AT_ONCE,
     }
 }

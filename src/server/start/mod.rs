@@ -37,6 +37,7 @@ mod logins;
 pub(crate) mod reload;
 pub(crate) mod serve;
 pub(crate) mod session_secret;
+mod settings;
 #[allow(unsafe_code)]
 pub(crate) mod signals;
 pub(crate) mod test_server;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request, access};
 use ringkeeper_console::Effective;
-use ringkeeper_http::HistoryBounds;
-use ringkeeper_http::{Machines, Unanswered};
+use ringkeeper_http::{HistoryBounds, Machines, Unanswered};
 
-use super::configure::{access_files, replica_settings, shard_settings};
+use super::configure::access_files;
 use super::drift::Drift;
 use super::host::Board;
 use super::kerberos_files;
+use super::settings::{replica_settings, shard_settings};
 use super::signals::ReloadSignal;
 use crate::clients::accept::ConnectionLimits;
 
@@ -121,7 +121,7 @@ impl Reloader {
         let settings = shard_settings(config, None, 0, self.shard_count);
         self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
         let (rules, mode) = (access_files(config), config.access.mode);
-        self.machines.shards(move |shard, now, _| shard.set_access_files(rules, mode, now.mono)).await?;
+        self.machines.shards(move |shard, now, _| shard.load_access_rules(rules, mode, now.mono)).await?;
         let settings = replica_settings(config, self.shard_count);
         self.machines.replica(move |replica, now, _| replica.apply_settings(settings, now)).await?;
         self.admission.apply_reload(config);

@@ -10,8 +10,8 @@ use std::{fmt, io};
 
 use ringkeeper_config::{CpuSet, EnginePreference};
 use ringkeeper_http::{CallSender, ListWords, Machines};
-use ringkeeper_machines::replica::{self, GuardSettings, PeerPort};
-use ringkeeper_machines::shard;
+use ringkeeper_machines::replica::{self, GuardSettings, PeerPort, Replica};
+use ringkeeper_machines::shard::{self, Shard};
 use ringkeeper_sys::clock;
 use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_wire::base::{Now, Throttle, limits};
@@ -34,10 +34,10 @@ use crate::disk::room::{RETRY_PAUSE, is_out_of_space};
 use crate::disk::stretches::{self, JournalReader};
 use crate::disk::writer_log;
 use crate::executor::backend::IoBackend;
+use crate::executor::calls::MachineCalls;
 use crate::executor::driver::{Driver, ReplicaSide, ShardMail, ShardSide};
 use crate::executor::helper::News;
 use crate::executor::kerberos;
-use crate::executor::machines::{MachineCalls, ReplicaMachine, ShardMachine};
 use crate::executor::mailbox::{Route, mailbox};
 use crate::executor::meter::Meter;
 use crate::executor::placement::{self, Place};
@@ -49,7 +49,7 @@ use crate::peers::{
 };
 
 /// The settings for the server's threads, sockets and files.
-pub struct Setup {
+pub(super) struct Setup {
     /// The executors. Exactly one hosts the replica. Shards are numbered from 0 without gaps, each on one executor.
     pub places: Vec<Place>,
     /// Client addresses, and the TLS mode of each; port 0 takes a free one.
@@ -72,11 +72,29 @@ pub struct Setup {
     pub spin_micros: u64,
     pub engine: EnginePreference,
     /// Passes facts about the host to the replica.
-    pub host: Arc<Board>,
+    pub board: Arc<Board>,
     /// `None`: there is no audit log.
-    pub trail: Option<Arc<AuditLog>>,
+    pub audit_log: Option<Arc<AuditLog>>,
     /// `None`: there are no other members.
     pub peers: Option<PeerSetup>,
+    /// Replaces the stop signals for a server embedded in another program. Such a server unlocks its directories when
+    /// it stops.
+    pub stopper: Option<StopSignals>,
+    pub handshake_rules: HandshakeRules,
+    pub stop_delay_ms: i64,
+    pub packs_journal: bool,
+    pub history_settings: Option<ringkeeper_http::HistoryBounds>,
+    pub journal_cpus: Option<CpuSet>,
+    /// The source of the host facts that are published periodically on `board`.
+    pub host: Option<Host>,
+    /// Returns free heap memory to the kernel.
+    pub trimmer: Option<Trimmer>,
+    /// The limit on the queued output for another member.
+    pub peer_output_bytes_max: usize,
+    /// Receives the load of each executor.
+    pub machines: Machines,
+    /// Passes four-letter words with long listings to the control (HTTP) thread.
+    pub list_words: ListWords,
 }
 
 /// How a member of an ensemble is reached by the others.
@@ -101,12 +119,12 @@ pub struct PeerSetup {
 }
 
 /// The state machines after the data has been loaded.
-pub struct Booted<S, R> {
-    pub replica: R,
+pub(super) struct Booted {
+    pub replica: Replica,
     /// In the order of their numbers.
-    pub shards: Vec<S>,
+    pub shards: Vec<Shard>,
     /// The replica's first effects.
-    pub says: replica::Effects,
+    pub effects: replica::Effects,
 }
 
 /// Why a server did not start, or did not go on.
@@ -219,49 +237,14 @@ const ABANDON_TIMEOUT_MS: u64 = 1_000;
 /// - `boot` loads the data and creates the state machines.
 /// - `connect` receives the handles for running calls on them.
 /// - `ready` receives the bound addresses and the I/O backend, once clients are served.
-pub fn serve<S: ShardMachine, R: ReplicaMachine>(
-    setup: Setup,
-    boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
-    connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
+pub(super) fn serve(
+    mut setup: Setup,
+    boot: impl FnOnce(&DataDirs, Now) -> Result<Booted, ServeError>,
+    connect: impl FnOnce(CallSender<Replica, replica::Effects>, Vec<CallSender<Shard, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
 ) -> Result<(), ServeError> {
-    serve_with(setup, Extras::default(), boot, connect, ready)
-}
-
-/// Further settings that are not part of the public [`Setup`].
-#[derive(Default)]
-pub(super) struct Extras {
-    /// Replaces the stop signals for a server embedded in another program. Such a server unlocks its directories when
-    /// it stops.
-    pub stopper: Option<StopSignals>,
-    pub handshake_rules: HandshakeRules,
-    pub stop_delay_ms: i64,
-    pub packs_journal: bool,
-    pub history_settings: Option<ringkeeper_http::HistoryBounds>,
-    pub journal_cpus: Option<CpuSet>,
-    /// The source of the host facts that are published periodically on [`Setup::host`].
-    pub host: Option<Host>,
-    /// Returns free heap memory to the kernel.
-    pub trimmer: Option<Trimmer>,
-    /// Overrides the limit on the queued output for another member.
-    pub peer_output_bytes_max: Option<usize>,
-    /// Receives the load of each executor.
-    pub machines: Machines,
-    /// Passes four-letter words with long listings to the control (HTTP) thread.
-    pub list_words: ListWords,
-}
-
-/// Like [`serve`], with [`Extras`]. It also starts the monitor that halts the server if its files vanish, and the
-/// writer log, which records the client behind each transaction.
-pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
-    setup: Setup,
-    extras: Extras,
-    boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
-    connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
-    ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
-) -> Result<(), ServeError> {
-    let is_embedded = extras.stopper.is_some();
-    let signals = extras.stopper.map_or_else(StopSignals::take, Ok);
+    let is_embedded = setup.stopper.is_some();
+    let signals = setup.stopper.take().map_or_else(StopSignals::take, Ok);
     let signals = signals.map_err(|error| ServeError::Start(format!("cannot set up signal handling: {error}")))?;
     let descriptors = descriptors::make_room();
     let dirs = DataDirs::new(&setup.data_dir, &setup.data_log_dir);
@@ -279,7 +262,7 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
         );
     }
     let mut booted = boot(&dirs, clock::now())?;
-    let writer_log = extras.history_settings.map(|it| writer_log::start(&mut booted.replica, &dirs, it));
+    let writer_log = setup.history_settings.take().map(|it| writer_log::start(&mut booted.replica, &dirs, it));
     let writer_log = writer_log.transpose().map_err(cannot_start)?;
     // Do not unlock the directories when this function returns, because another thread may still be writing. The kernel
     // releases the lock when the process exits.
@@ -290,26 +273,27 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
         force_sync: setup.force_sync,
         slow_write,
         open_segment: monitor.open_segment(),
-        read_throttle: setup.host.read_throttle.clone(),
-        packs: extras.packs_journal,
-        journal_cpus: extras.journal_cpus,
+        read_throttle: setup.board.read_throttle.clone(),
+        packs: setup.packs_journal,
+        journal_cpus: setup.journal_cpus.take(),
     };
     let mut plan =
         Plan::build(&setup, booted, listeners, peer_listeners, disk, &lock, descriptors).map_err(cannot_start)?;
-    plan.apply_extras(writer_log.as_ref(), extras.peer_output_bytes_max, &extras.handshake_rules, &extras.list_words);
+    plan.assignments.iter_mut().flat_map(|it| &mut it.replica).for_each(|it| it.writer_log.clone_from(&writer_log));
     let stop = plan.stop.clone();
     let monitor_handle = monitor.start(stop.clone()).map_err(cannot_start)?;
     connect_calls(&plan, connect);
-    extras.machines.show_loads(plan.assignments.iter().map(|it| it.meter.published()).collect());
+    setup.machines.show_loads(plan.assignments.iter().map(|it| it.meter.published()).collect());
     let (threads, backend) = plan.start()?;
-    let ended = wait_for_end(&signals, &stop, extras.stop_delay_ms, extras.trimmer, || {
+    let (host, trimmer) = (setup.host.take(), setup.trimmer.take());
+    let ended = wait_for_end(&signals, &stop, setup.stop_delay_ms, trimmer, || {
         log_banner(&setup, &addresses, &backend);
         ready(&addresses, &backend);
-        if let Some(mut host) = extras.host {
+        if let Some(mut host) = host {
             // Complete the facts for `envi` and `conf`. The monitor's thread then refreshes them periodically.
             host.set_ways(&backend);
             addresses.iter().for_each(|(address, tls_mode)| host.set_port(*tls_mode, address.port()));
-            monitor_handle.add_periodic_task(host.publisher(setup.host.clone()));
+            monitor_handle.add_periodic_task(host.publisher(setup.board.clone()));
         }
     });
     if matches!(ended, Err(ServeError::StopTimedOut | ServeError::StopInterrupted)) {
@@ -329,9 +313,9 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
 }
 
 /// Hands out the senders of calls to the replica and to each shard.
-fn connect_calls<S: ShardMachine, R: ReplicaMachine>(
-    plan: &Plan<S, R>,
-    connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
+fn connect_calls(
+    plan: &Plan,
+    connect: impl FnOnce(CallSender<Replica, replica::Effects>, Vec<CallSender<Shard, shard::Effects>>),
 ) {
     let replica = plan
         .assignments
@@ -488,9 +472,9 @@ fn log_banner(setup: &Setup, addresses: &[(SocketAddr, TlsMode)], backend: &IoBa
 }
 
 /// The state machines and mailboxes, assigned to executors before their threads start.
-struct Plan<S, R> {
+struct Plan {
     stop: Arc<Stop>,
-    assignments: Vec<Assignment<S, R>>,
+    assignments: Vec<Assignment>,
     initial_effects: replica::Effects,
 }
 
@@ -506,7 +490,7 @@ fn join_ensemble(
     bulk: &mut BulkTasks,
 ) -> io::Result<Option<(Peers, JournalReader)>> {
     let options = (setup.backlog, setup.keepalive.into());
-    let tickets = setup.host.tickets.get().cloned();
+    let tickets = setup.board.tickets.get().cloned();
     let Some(setup) = &setup.peers else { return Ok(None) };
     let start = |it| {
         peers::Rebinder::start(it, &peer_listeners, options, client_listeners, wake.clone(), peers::resolve::system)
@@ -532,18 +516,18 @@ fn join_ensemble(
 }
 
 /// The parts that move to one executor's thread.
-struct Assignment<S, R> {
+struct Assignment {
     place: Place,
-    shard: Option<ShardSide<S>>,
-    replica: Option<ReplicaSide<R>>,
+    shard: Option<ShardSide>,
+    replica: Option<ReplicaSide>,
     wake: Arc<Wake>,
     spin_micros: u64,
     engine: EnginePreference,
     meter: Meter,
 }
 
-impl<S, R> Assignment<S, R> {
-    fn empty(place: Place, wake: Arc<Wake>, setup: &Setup) -> Assignment<S, R> {
+impl Assignment {
+    fn empty(place: Place, wake: Arc<Wake>, setup: &Setup) -> Assignment {
         let spin_micros = if place.may_spin { setup.spin_micros } else { 0 };
         Assignment {
             place,
@@ -557,7 +541,7 @@ impl<S, R> Assignment<S, R> {
     }
 }
 
-impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
+impl Plan {
     /// Connects each shard to the replica and to the acceptor, which runs beside shard 0. Parts on different executors
     /// get mailboxes. Also starts the helper threads and the background (`bulk`) disk tasks.
     ///
@@ -565,13 +549,13 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
     /// listener when the client port moves.
     fn build(
         setup: &Setup,
-        booted: Booted<S, R>,
+        booted: Booted,
         listeners: Vec<ClientListener>,
         peer_listeners: PeerListeners,
         disk: DiskSettings,
         lock: &Arc<Lock>,
         descriptors: u64,
-    ) -> io::Result<Plan<S, R>> {
+    ) -> io::Result<Plan> {
         let places = &setup.places;
         let shard_count = booted.shards.len();
         let (replica_at, shard_at) = executor_indexes(places, shard_count);
@@ -579,7 +563,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         let stop = Stop::new(wakes.clone(), shard_count)?;
         let loads: Vec<Arc<Load>> = shard_at.iter().map(|_| Arc::new(Load::new(descriptors, shard_at.len()))).collect();
 
-        let mut assignments: Vec<Assignment<S, R>> =
+        let mut assignments: Vec<Assignment> =
             places.iter().zip(&wakes).map(|(place, wake)| Assignment::empty(*place, wake.clone(), setup)).collect();
         let (mut from_shards, mut to_shards) = (Vec::new(), Vec::new());
         let mut routes = Vec::new();
@@ -604,17 +588,19 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
                 Some(end)
             };
             let acceptor_side = setup.kerberos.clone().map(kerberos::Side::Accepts);
+            let mut sockets = ClientSockets::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone())?;
+            sockets.set_handshake_rules(setup.handshake_rules.clone());
             assignments[index].shard = Some(ShardSide {
                 machine,
                 calls: MachineCalls::new(&wakes[index]),
-                sockets: ClientSockets::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone())?,
+                sockets,
                 arrivals,
                 acceptor: None,
                 to_replica,
                 from_replica,
                 logins: acceptor_side.map(|side| kerberos::start(side, wakes[index].clone())).transpose()?,
-                audit_log: setup.trail.clone(),
-                list_words: ListWords::default(),
+                audit_log: setup.audit_log.clone(),
+                list_words: setup.list_words.clone(),
             });
         }
         let client_listeners = Arc::new(News::new(wakes[shard_at[0]].clone()));
@@ -624,42 +610,23 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         assignments[shard_at[0]].shard.as_mut().expect("placed above").acceptor = Some(acceptor);
         let (wake, dirs, mut bulk) = (&wakes[replica_at], disk.dirs.clone(), BulkTasks::default());
         let ensemble = join_ensemble(setup, (peer_listeners, client_listeners), wake, &dirs, &mut bulk)?;
-        let (peers, journal_reader) = ensemble.unzip();
+        let (mut peers, journal_reader) = ensemble.unzip();
+        peers.iter_mut().for_each(|peers| peers.limit_output(setup.peer_output_bytes_max));
         assignments[replica_at].replica = Some(ReplicaSide {
             machine: booted.replica,
             calls: MachineCalls::new(wake),
             from_shards,
             to_shards: ShardMail::new(to_shards),
             disk: DiskPort::start(disk, &mut bulk, wake)?,
-            host: setup.host.clone(),
+            host: setup.board.clone(),
             peers,
             journal_reader,
-            audit_log: setup.trail.clone(),
+            audit_log: setup.audit_log.clone(),
             writer_log: None,
         });
         bulk.keep_locked(lock);
         bulk.start(setup.engine != EnginePreference::Epoll)?;
-        Ok(Plan { stop, assignments, initial_effects: booted.says })
-    }
-
-    /// Gives the executors their parts of the [`Extras`].
-    fn apply_extras(
-        &mut self,
-        writer_log: Option<&Arc<writer_log::WriterLog>>,
-        peer_output_bytes_max: Option<usize>,
-        handshake_rules: &HandshakeRules,
-        list_words: &ListWords,
-    ) {
-        for replica in self.assignments.iter_mut().flat_map(|it| &mut it.replica) {
-            replica.writer_log = writer_log.cloned();
-            if let (Some(peers), Some(bytes_max)) = (&mut replica.peers, peer_output_bytes_max) {
-                peers.limit_output(bytes_max);
-            }
-        }
-        for shard in self.assignments.iter_mut().flat_map(|it| &mut it.shard) {
-            shard.sockets.set_handshake_rules(handshake_rules.clone());
-            shard.list_words = list_words.clone();
-        }
+        Ok(Plan { stop, assignments, initial_effects: booted.effects })
     }
 
     /// Starts every executor and waits until each runs. Returns the threads and the backend to report, which is one
@@ -708,8 +675,8 @@ fn own_descriptors(setup: &Setup) -> usize {
 }
 
 /// The main function of an executor's thread.
-fn run_executor<S: ShardMachine, R: ReplicaMachine>(
-    assignment: Assignment<S, R>,
+fn run_executor(
+    assignment: Assignment,
     boot: replica::Effects,
     stop: &Arc<Stop>,
     host: &'static str,

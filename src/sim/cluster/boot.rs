@@ -2,7 +2,7 @@
 //!
 //! A member that finds its disk damaged starts with zxid -1.
 
-use ringkeeper_machines::replica::{EmptyDisk, ReplicaSettings, TreeLimit, prepared_zxid};
+use ringkeeper_machines::replica::{EmptyDisk, TreeLimit, prepared_zxid};
 use ringkeeper_machines::shard::{Pool, Shard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Zxid, limits};
@@ -61,7 +61,8 @@ impl<M: Machine> Cluster<M> {
                 settings.passwords =
                     ringkeeper_state::session::Passwords::of_member(&self.members[member].epochs.secret);
                 // Cache listings from three children on, because the trees are small.
-                Shard::new(settings, tree, Zxid(zxid.max(0)), now.mono).in_pool(&pool).sorting_from(3)
+                (settings.cached_children_min, settings.pool) = (3, Some(pool.clone()));
+                Shard::new(settings, tree, Zxid(zxid.max(0)), now.mono)
             })
             .collect();
         let boot_us = self.now_us;
@@ -104,10 +105,8 @@ impl<M: Machine> Cluster<M> {
             } else {
                 EmptyDisk::IsNew
             },
-            settings: ReplicaSettings {
-                apache_limits: None,
+            settings: ringkeeper_machines::replica::Settings {
                 apache_keeps_ttl_znodes: true,
-                base: settings,
                 tree_limit: match self.is_sabotaged(Sabotage::TreeWithoutLimit) {
                     true => TreeLimit::NONE,
                     false => self.plan.tree_limit(member),
@@ -126,12 +125,12 @@ impl<M: Machine> Cluster<M> {
                 },
                 leader_priority: u8::from(self.plan.priority_member == Some(member)),
                 backlog_bytes_max: self.plan.backlog_bytes_max.unwrap_or(limits::BACKLOG_BYTES_MAX),
-                election_hold_ms: limits::ELECTION_HOLD_MS,
                 leader_timeout_ms: self
                     .plan
                     .leader_timeout_ms
                     .filter(|_| member == 0)
                     .unwrap_or(limits::LEADER_TIMEOUT_MS),
+                ..settings
             },
             seed,
             disk,

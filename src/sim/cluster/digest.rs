@@ -5,7 +5,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use ringkeeper_machines::replica::{Effects, PeerEffect};
+use ringkeeper_machines::replica::{Effects, PeerEffect, ReadEffect};
 use ringkeeper_state::journal::DiskEffect;
 
 /// Hashes nothing unless `RINGKEEPER_DIGESTS` is set.
@@ -25,14 +25,24 @@ impl RunDigest {
                 other => format!("{other:?}").hash(hasher),
             }
         }
+        // These may come at any place in their lists.
+        let (mut succession, mut rewind, mut room, mut stretches, mut reload) = (None, None, None, Vec::new(), None);
         for effect in &effects.disk {
             match effect {
                 DiskEffect::WriteBatch(batch) => (batch.segment.0, batch.offset, &batch.bytes).hash(hasher),
+                DiskEffect::Preserve(it) => succession = Some(it),
+                DiskEffect::Rewind(it) => rewind = Some(it),
+                DiskEffect::Measure(it) => room = Some(it),
                 DiskEffect::SnapshotChunk { bytes } => bytes.hash(hasher),
                 other => format!("{other:?}").hash(hasher),
             }
         }
-        let Effects { succession, rewind, room, stretches, reload, .. } = effects;
+        for effect in &effects.reads {
+            match effect {
+                ReadEffect::Stretch(it) => stretches.push(it),
+                ReadEffect::Reload(it) => reload = Some(it.what),
+            }
+        }
         format!("{succession:?}{rewind:?}{room:?}{stretches:?}{reload:?}").hash(hasher);
     }
 

@@ -5,7 +5,7 @@
 
 use ringkeeper_machines::replica;
 use ringkeeper_machines::replica::{
-    EpochFile, PeerEffect, PeerNews, Reload, ReloadOrder, Stretch, StretchEffect, StretchNews,
+    EpochFile, PeerEffect, PeerNews, ReadEffect, ReadNews, ReloadOrder, Stretch, StretchEffect, StretchNews,
 };
 use ringkeeper_state::journal::{Batch, DiskEffect, DiskNews};
 use ringkeeper_state::mail::{ToReplica, ToShard};
@@ -99,7 +99,7 @@ impl<M: Machine> Cluster<M> {
             // An injected bug has reported this batch early. A later `BatchBecomesDurable` makes it durable.
             DiskNews::Landed(batch) if this.early_reported_batches.remove(batch) => {}
             DiskNews::Landed(_) => self.complete_journal_write(member)?,
-            DiskNews::Failed(_) | DiskNews::SnapshotReady => {}
+            DiskNews::Failed(_) | DiskNews::SnapshotReady | DiskNews::Room(_) | DiskNews::Rewound(_) => {}
             DiskNews::SegmentReady(segment) => {
                 this.disk.prepared(*segment);
                 // The real server packs closed segments in the background. Here that happens with each new segment.
@@ -169,24 +169,22 @@ impl<M: Machine> Cluster<M> {
     /// Carries out the effects in order. `count_effect` returns false if the power fails, which drops the rest.
     pub(super) fn carry_out(&mut self, member: usize, out: replica::Effects) -> Result<(), Failure> {
         self.digest.add_effects(self.now_us, member, &out);
-        // The replica is about to replace its journal. Save the old files for the history first.
-        if let Some(succession) = out.succession {
-            self.save_history_files(member, succession, &out.disk);
-        }
+        let is_continued = !out.disk.iter().any(|it| matches!(it, DiskEffect::SetAsideHistory { .. }));
         for effect in out.disk {
-            self.disk_effect(member, effect).map_err(|why| why.context(format!("member {member}")))?;
-            if !self.members[member].count_effect() {
-                return Ok(());
+            match effect {
+                DiskEffect::Preserve(succession) => self.save_history_files(member, succession, is_continued),
+                DiskEffect::Measure(_) => self.schedule_measurement(member),
+                DiskEffect::Rewind(order) => {
+                    self.check_rewind_loses_nothing(member)?;
+                    self.begin_rewind(member, *order);
+                }
+                effect => {
+                    self.disk_effect(member, effect).map_err(|why| why.context(format!("member {member}")))?;
+                    if !self.members[member].count_effect() {
+                        return Ok(());
+                    }
+                }
             }
-        }
-        // The replica wants the free disk space measured.
-        if out.room.is_some() {
-            self.schedule_measurement(member);
-        }
-        // A rewind erases uncommitted records from the end of the journal.
-        if let Some(order) = out.rewind {
-            self.check_rewind_loses_nothing(member)?;
-            self.begin_rewind(member, order);
         }
         for effect in out.peer {
             self.peer_effect(member, effect).map_err(|why| why.context(format!("member {member}")))?;
@@ -194,8 +192,12 @@ impl<M: Machine> Cluster<M> {
                 return Ok(());
             }
         }
-        for effect in out.stretches {
-            self.stretch_effect(member, effect);
+        let mut reload = None;
+        for effect in out.reads {
+            match effect {
+                ReadEffect::Stretch(effect) => self.stretch_effect(member, effect),
+                ReadEffect::Reload(order) => reload = Some(order),
+            }
         }
         for (ShardId(shard), mail) in out.mail {
             self.check_mail(member, usize::from(shard), &mail)?;
@@ -204,8 +206,8 @@ impl<M: Machine> Cluster<M> {
                 return Ok(());
             }
         }
-        if let Some(what) = out.reload {
-            self.reload(member, what);
+        if let Some(order) = reload {
+            self.reload(member, order);
         }
         if let Some(halt) = out.halt {
             if !self.members[member].faults.must_halt {
@@ -218,15 +220,12 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Schedules a reload of the replica's state from disk. Other events continue while the disk is read.
-    fn reload(&mut self, member: usize, what: Reload) {
-        self.trace(|| format!("member {member}: reload {what:?}"));
-        let order = self.members[member].server.as_ref().and_then(|server| server.machine.reload_order(what));
+    fn reload(&mut self, member: usize, order: Box<ReloadOrder>) {
+        self.trace(|| format!("member {member}: reload {:?}", order.what));
         let latency = self.disk_latency(member)
             + self.plan.reload_us.unwrap_or_else(|| self.disk_rng.below(self.plan.tick_ms as u64 * 1000));
         self.liveness.reloads.push((self.now_us, self.now_us + latency));
-        order
-            .into_iter()
-            .for_each(|order| self.schedule_for_member(member, latency, MemberEvent::ReloadFromDisk(Box::new(order))));
+        self.schedule_for_member(member, latency, MemberEvent::ReloadFromDisk(order));
     }
 
     fn read_for_reload(&mut self, member: usize, order: &ReloadOrder) -> Result<(), Failure> {
@@ -234,7 +233,7 @@ impl<M: Machine> Cluster<M> {
         let Member { disk, epochs, .. } = &self.members[member];
         let reloaded = order.read(&MemberMedia { disk, epochs });
         self.replica_turn(member, |machine, now, out| {
-            machine.on_reloaded(reloaded, now, out);
+            machine.on_read(ReadNews::Reloaded(Box::new(reloaded)), now, out);
             machine.on_turn_end(now, out);
         })
     }
@@ -331,6 +330,9 @@ impl<M: Machine> Cluster<M> {
             }
             DiskEffect::SetAsideHistory { .. } => self.trace(|| format!("member {member} sets its history aside")),
             DiskEffect::LinkDamaged { .. } | DiskEffect::CancelReplacement => {}
+            DiskEffect::Preserve(_) | DiskEffect::Rewind(_) | DiskEffect::Measure(_) => {
+                unreachable!("`carry_out` does these")
+            }
             // Setting a file aside renames it. For the server, that is the same as a deletion.
             DiskEffect::SetAsideSegment(segment) => self.members[member].disk.delete_segment(segment),
         }
@@ -534,7 +536,7 @@ impl<M: Machine> Cluster<M> {
         }
         match news {
             Some(news) => self.replica_turn(member, |machine, now, out| {
-                machine.on_stretch(news, now, out);
+                machine.on_read(ReadNews::Stretch(news), now, out);
                 machine.on_turn_end(now, out);
             }),
             None => Ok(()),

@@ -5,7 +5,8 @@
 
 use std::collections::VecDeque;
 
-use ringkeeper_machines::replica::{EpochFile, JournalProgress, Lists, PeerNews};
+use ringkeeper_machines::replica::{EpochFile, Lists, PeerNews};
+use ringkeeper_state::journal::JournalProgress;
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_zab::card::Key;
 

@@ -9,8 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use ringkeeper_machines::replica::JournalProgress;
-use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_state::journal::{DiskEffect, JournalProgress};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
 use super::Sabotage;

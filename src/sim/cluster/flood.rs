@@ -48,7 +48,7 @@ impl Machine for Flood {
     const IS_REAL_REPLICA: bool = false;
 
     fn boot(start: &Start<'_>, now: Now) -> Result<Booted<Flood>, Failure> {
-        let ensemble = start.settings.base.ensemble.as_ref().expect("it is not alone");
+        let ensemble = start.settings.ensemble.as_ref().expect("it is not alone");
         let member = ensemble.me.0 as usize - 1;
         let mut recovery = Recovery::new(Zxid::ZERO, 1 + member as u64);
         let mut count = 0;
@@ -68,7 +68,7 @@ impl Machine for Flood {
             member,
             members: ensemble.view.members.len(),
             tree: Tree::new(TreeRules::default()),
-            journal: Journal::new(position, start.settings.base.segment_bytes),
+            journal: Journal::new(position, start.settings.segment_bytes),
             received,
             epoch: start.epochs.accepted.unwrap_or(0),
             epoch_asked: start.epochs.accepted.unwrap_or(0),

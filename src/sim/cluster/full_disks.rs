@@ -4,8 +4,8 @@
 //! serve clients on those disks once the faults end (invariant 39). In other runs, another program takes all free space
 //! for a while. Only new files need space: segments, snapshots, epoch files and lists of servers.
 
-use ringkeeper_machines::replica::room::{Room, RoomNews, Volume};
-use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_state::journal::{DiskEffect, DiskNews};
+use ringkeeper_state::room::{Room, RoomNews, Volume};
 use ringkeeper_wire::marks::mark;
 
 use super::Sabotage;
@@ -144,7 +144,7 @@ impl<M: Machine> Cluster<M> {
             self.trace(|| format!("member {member}: {news:?}"));
         }
         self.replica_turn(member, |machine, now, out| {
-            machine.on_room(news, now, out);
+            machine.on_disk(DiskNews::Room(news), now, out);
             machine.on_turn_end(now, out);
         })
     }

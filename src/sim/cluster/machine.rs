@@ -5,13 +5,13 @@
 
 use std::io::{self, Read};
 
-use ringkeeper_machines::replica::room::{Room, RoomNews};
 use ringkeeper_machines::replica::{
-    self, BootMedia, Effects, EmptyDisk, Epochs, JournalProgress, PeerNews, Reload, ReloadOrder, ReloadResult, Replica,
+    self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, ReadNews, Reload, ReloadOrder, ReloadResult, Replica,
     StretchNews,
 };
-use ringkeeper_state::journal::{DiskNews, SegmentId};
+use ringkeeper_state::journal::{DiskNews, JournalProgress, SegmentId};
 use ringkeeper_state::mail::{SurveyKind, ToReplica};
+use ringkeeper_state::room::{Room, RoomNews};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Now, ServerId, Zxid};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
@@ -24,7 +24,7 @@ use crate::failure::Failure;
 pub struct Start<'a> {
     /// How the member votes if its disk is empty.
     pub empty_disk: EmptyDisk,
-    pub settings: replica::ReplicaSettings,
+    pub settings: replica::Settings,
     pub seed: u64,
     pub disk: &'a Disk,
     pub epochs: &'a EpochFiles,
@@ -98,15 +98,7 @@ pub trait Machine: Sized {
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects);
     /// Passes the free disk space to a machine that has just started.
     fn begin_with_room(&mut self, _: Room, _: Now, _: &mut Effects) {}
-    /// Handles a measurement of free disk space, or an out-of-space error.
-    fn on_room(&mut self, _: RoomNews, _: Now, _: &mut Effects) {}
-    /// Describes what to read from disk to rebuild the tree. `on_reloaded` gets the result.
-    fn reload_order(&self, _: Reload) -> Option<ReloadOrder> {
-        None
-    }
-    fn on_reloaded(&mut self, _: ReloadResult, _: Now, _: &mut Effects) {}
-    /// Handles a range of the journal that was read for a lagging learner.
-    fn on_stretch(&mut self, _: StretchNews, _: Now, _: &mut Effects) {}
+    fn on_read(&mut self, _: ReadNews, _: Now, _: &mut Effects) {}
     /// Starts a handover to the given server, or to any. Returns the successor.
     fn hand_over(&mut self, _: Option<ServerId>, _: Now, _: &mut Effects) -> Result<ServerId, String> {
         Err("nobody leads".into())
@@ -172,7 +164,7 @@ impl Machine for Replica {
     fn boot(start: &Start<'_>, now: Now) -> Result<Booted<Replica>, Failure> {
         let media = MemberMedia { disk: start.disk, epochs: start.epochs };
         let mut settings = start.settings.clone();
-        if let Some(ensemble) = &mut settings.base.ensemble {
+        if let Some(ensemble) = &mut settings.ensemble {
             ensemble.empty_disk = start.empty_disk;
             // A stored dynamic configuration overrides the run's initial list of servers.
             if let (Some(reconfig), Some(lists)) = (&mut ensemble.reconfig, start.epochs.lists.clone()) {
@@ -180,8 +172,7 @@ impl Machine for Replica {
                 (ensemble.view, reconfig.offered, reconfig.own) = (lists.views.active, lists.views.next, lists.own);
             }
         }
-        let booted = replica::boot_with(&media as &dyn BootMedia, &settings, start.seed, now)
-            .map_err(|error| error.to_string())?;
+        let booted = replica::boot(&media, settings, start.seed, now).map_err(|error| error.to_string())?;
         let damaged = booted.damaged.is_some();
         let zxid = if damaged { -1 } else { booted.replica.last_durable().0 };
         let report = format!("{} replayed, torn {:?}", booted.replayed, booted.torn);
@@ -271,20 +262,8 @@ impl Machine for Replica {
         Replica::begin_with_room(self, room, now, boot);
     }
 
-    fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
-        Replica::on_room(self, news, now, out);
-    }
-
-    fn reload_order(&self, what: Reload) -> Option<ReloadOrder> {
-        Some(Replica::reload_order(self, what))
-    }
-
-    fn on_reloaded(&mut self, reloaded: ReloadResult, now: Now, out: &mut Effects) {
-        Replica::on_reloaded(self, reloaded, now, out);
-    }
-
-    fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut Effects) {
-        Replica::on_stretch(self, news, now, out);
+    fn on_read(&mut self, news: ReadNews, now: Now, out: &mut Effects) {
+        Replica::on_read(self, news, now, out);
     }
 
     fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut Effects) {

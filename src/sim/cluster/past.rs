@@ -173,8 +173,9 @@ impl<M: Machine> Cluster<M> {
 
     /// Saves the earlier files before the member replaces its journal, as the real driver does. Also records how far
     /// back the history reaches, for `check_reach`.
-    /// `succession` describes the old journal and the floor of the new journal.
-    pub(super) fn save_history_files(&mut self, member: usize, succession: Succession, effects: &[DiskEffect]) {
+    /// `succession` describes the old journal and the floor of the new journal. `is_continued` is false if the replica
+    /// sets its old data aside, as it does for a restore.
+    pub(super) fn save_history_files(&mut self, member: usize, succession: Succession, is_continued: bool) {
         let has_space = self.has_ample_space(member);
         let (this, past) = (&mut self.members[member], &mut self.past);
         let files = MemberFiles { disk: &this.disk, history: past.directories.entry(member).or_default() };
@@ -184,9 +185,7 @@ impl<M: Machine> Cluster<M> {
         {
             past.damaged_earlier_files.insert(member);
         }
-        // `is_continued` is false if the replica sets its old data aside, as it does for a restore.
         let is_whole = self.summary.damaged_disks + self.summary.lost_disks == 0 && !this.file_faults.is_damaged;
-        let is_continued = !effects.iter().any(|it| matches!(it, DiskEffect::SetAsideHistory { .. }));
         // The committed range that must stay readable. Nothing is required if a disk was damaged, space is short, or
         // the old data is set aside. Nor is it if a snapshot shows that the recorded range is of an older journal.
         let committed_ranges = past.committed_ranges.remove(&member).filter(|it| {

@@ -2,8 +2,8 @@
 //!
 //! Each block is written in a separate event, so the member can crash between any two writes.
 
-use ringkeeper_machines::replica::{RewindOrder, Rewound};
-use ringkeeper_state::journal::Rewind;
+use ringkeeper_machines::replica::BootMedia;
+use ringkeeper_state::journal::{DiskNews, Rewind, RewindOrder, Rewound};
 
 use super::Sabotage;
 use super::machine::{Machine, MemberMedia};
@@ -32,7 +32,7 @@ impl<M: Machine> Cluster<M> {
         let plan = if keeps {
             Err("sabotage".into())
         } else {
-            order.plan(&MemberMedia { disk: &this.disk, epochs: &this.epochs })
+            MemberMedia { disk: &this.disk, epochs: &this.epochs }.plan_rewind(&order)
         };
         if plan.is_ok() {
             // Each data directory has a file `has-journal` that records the journal's end. Lower both first. Otherwise
@@ -65,7 +65,7 @@ impl<M: Machine> Cluster<M> {
         }
         let outcome = it.plan.map_or_else(Rewound::Refused, |plan| Rewound::Done(plan.end));
         self.replica_turn(member, |machine, now, out| {
-            machine.replica().expect("it has ordered the rewind").on_rewound(outcome, now, out);
+            machine.on_disk(DiskNews::Rewound(outcome), now, out);
             machine.on_turn_end(now, out);
         })
     }

@@ -19,14 +19,15 @@ impl<M: Machine> Cluster<M> {
     /// [`Sabotage::ReadsWithoutQuorum`]: answers the barrier request of a linearizable read without asking a quorum.
     /// Returns whether `mail` was answered in this way.
     pub(super) fn answer_barrier_at_once(&mut self, member: usize, mail: &ToReplica) -> bool {
-        let (ToReplica::Submit(submit), Some(server)) = (mail, &self.members[member].server) else { return false };
-        // A barrier is the `sync` that a shard sends before linearizable reads. It has a special origin.
-        if !self.is_sabotaged(Sabotage::ReadsWithoutQuorum) || submit.origin != Origin::barrier(submit.origin.shard) {
+        let (&ToReplica::Barrier { shard, xid }, Some(server)) = (mail, &self.members[member].server) else {
+            return false;
+        };
+        if !self.is_sabotaged(Sabotage::ReadsWithoutQuorum) {
             return false;
         }
-        let (shard, kind) =
-            (usize::from(submit.origin.shard.0), AnswerKind::Reply { xid: submit.xid, error: None, body: Body::None });
-        let answer = Some(Answer { to: submit.origin, kind });
+        let answer =
+            Some(Answer { to: Origin::barrier(shard), kind: AnswerKind::Reply { xid, error: None, body: Body::None } });
+        let shard = usize::from(shard.0);
         // Answer at the last zxid that the shard has been sent, which may be stale.
         let entry = Entry { zxid: Zxid(server.serving.sent_zxid[shard]), changes: Default::default(), answer };
         self.mail_shard(member, shard, ToShard::Batch([entry].into()));

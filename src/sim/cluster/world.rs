@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringkeeper_machines::replica::room::RoomNews;
 use ringkeeper_machines::replica::{PeerPort, ReloadOrder};
 use ringkeeper_state::journal::DiskNews;
+use ringkeeper_state::room::RoomNews;
 use ringkeeper_wire::base::LinkId;
 
 use super::Summary;

@@ -12,10 +12,12 @@
 //! This module does not interpret transactions and does no I/O. Its caller carries out the [`DiskEffect`]s.
 
 mod batch;
+mod epoch_ends;
 pub mod packed;
 #[cfg(test)]
 mod packed_tests;
 pub mod packing;
+mod progress;
 mod reach;
 mod recover;
 mod restart;
@@ -25,12 +27,16 @@ mod writer;
 #[cfg(any(test, feature = "testing"))]
 pub mod written;
 
+pub use epoch_ends::EpochEnds;
+pub use progress::JournalProgress;
 pub use reach::{Reach, Spared, Standing, Succession};
 pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, identity_in, peek_records, record_zxid};
-pub use rewind::{JournalEnd, Rewind};
+pub use rewind::{JournalEnd, Rewind, RewindOrder, Rewound};
 use ringkeeper_wire::base::Zxid;
 pub use walk::{ChainFault, ReadSegment, Walk, WalkError, Walked, starts_after};
 pub use writer::{Journal, JournalStats};
+
+use crate::room::{RoomNews, RoomOrder};
 
 /// One aligned write, the unit of group commit.
 #[derive(Clone, Debug)]
@@ -138,10 +144,17 @@ pub enum DiskEffect {
     },
     /// The old data stays after all, so the second names from `SetAsideHistory` are removed. No answer.
     CancelReplacement,
+    /// New data, such as the leader's snapshot, is about to replace the files. Preserve the old files for
+    /// `ringkeeper history`. No answer.
+    Preserve(Succession),
+    /// Truncate the journal in place. The answer is [`DiskNews::Rewound`].
+    Rewind(Box<RewindOrder>),
+    /// Measure the free space, after all earlier effects. The answer is [`RoomNews::Measured`].
+    Measure(RoomOrder),
 }
 
 impl DiskEffect {
-    /// The disk's answer if this effect succeeds. `None` for effects that get no answer.
+    /// The disk's answer if this effect succeeds. `None` if there is none, or if only the disk can know it.
     pub fn done(&self) -> Option<DiskNews> {
         match self {
             DiskEffect::WriteBatch(batch) => Some(DiskNews::Landed(batch.id)),
@@ -156,6 +169,9 @@ impl DiskEffect {
             | DiskEffect::LinkDamaged { .. }
             | DiskEffect::SetAsideHistory { .. }
             | DiskEffect::CancelReplacement
+            | DiskEffect::Preserve(_)
+            | DiskEffect::Rewind(_)
+            | DiskEffect::Measure(_)
             | DiskEffect::SetAsideSnapshot(_) => None,
         }
     }
@@ -176,4 +192,7 @@ pub enum DiskNews {
     SnapshotFailed(Zxid, String),
     /// The snapshot was read back. The flag says whether it is intact, and is `None` if it cannot be read now.
     SnapshotChecked(Zxid, Option<bool>),
+    /// A measurement of the free space, or a write that has found the disk full.
+    Room(RoomNews),
+    Rewound(Rewound),
 }

@@ -7,11 +7,11 @@
 //! a torn write and silently drop it. So the caller first records the new end in the progress file. Recovery then
 //! reports damage if the journal ends earlier.
 
+use super::{BatchId, Journal, JournalProgress, ReadSegment, SegmentId, Walk, Walked};
 use ringkeeper_wire::base::{Zxid, limits};
 use ringkeeper_wire::marks::mark;
 
 use super::batch::{BatchPosition, HEADER_BYTES, OpenBatch};
-use super::{BatchId, Journal, ReadSegment, SegmentId, Walk, Walked};
 
 /// The planned writes that truncate the journal.
 #[derive(Clone, Debug)]
@@ -23,8 +23,38 @@ pub struct Rewind {
     pub end: JournalEnd,
 }
 
-/// The journal's last batch after a [`Rewind`].
+/// Asks the driver to make `progress` durable, and then to carry out the writes of [`RewindOrder::plan`].
 #[derive(Clone, Copy, Debug)]
+pub struct RewindOrder {
+    /// The new content of the progress file, lowered to `to`. With the old content, a restart would report the shorter
+    /// journal as damaged.
+    pub progress: JournalProgress,
+    /// The last zxid to keep.
+    pub to: Zxid,
+    /// The journal's id.
+    pub journal: u64,
+    /// The journal's last batch.
+    pub last: BatchId,
+}
+
+impl RewindOrder {
+    /// Reads the end of the journal, and returns the writes that truncate it.
+    pub fn plan(&self, read: &mut ReadSegment<'_>) -> Result<Rewind, String> {
+        Rewind::plan(self.journal, (self.progress.segment, self.last), self.to, read)
+    }
+}
+
+/// The outcome of a [`RewindOrder`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Rewound {
+    Done(JournalEnd),
+    /// The journal is unchanged.
+    Refused(String),
+    Failed(String),
+}
+
+/// The journal's last batch after a [`Rewind`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JournalEnd {
     /// The last zxid that is kept.
     zxid: Zxid,

@@ -111,7 +111,16 @@ pub struct Listings {
 impl Listings {
     pub fn new(secret: HashSecret, memory_max: usize) -> Listings {
         let (hash, parents, by_expiry) = (KeyedHash::new(secret), HashTable::new(), BTreeSet::new());
-        Listings { children_min: 16, hash, parents, by_expiry, memory: 0, memory_max, exchange: None, generation: 0 }
+        Listings {
+            children_min: ringkeeper_wire::base::limits::CACHED_CHILDREN_MIN,
+            hash,
+            parents,
+            by_expiry,
+            memory: 0,
+            memory_max,
+            exchange: None,
+            generation: 0,
+        }
     }
 
     /// Starts sharing names with other shards. All of them must see the same sequence of changes and trees.

@@ -7,8 +7,6 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use super::{ShardReport, SlowRequestFacts, SurveyKind, TimedRequest};
 
 /// A request that must be ordered: a write, `sync`, or closeSession. The shard has already checked its encoding.
-///
-/// A shard also sends a `sync` of its own, without a session, before it answers linearizable reads.
 #[derive(Clone, Debug)]
 pub struct Submit {
     /// The shard and connection that get the answer.
@@ -37,6 +35,12 @@ pub struct Connect {
 pub enum ToReplica {
     Connect(Connect),
     Submit(Submit),
+    /// Asks for a `Reply` with this xid to `Origin::barrier`, behind all that is committed anywhere by now. Only the
+    /// shards of a member need it, for linearizable reads.
+    Barrier {
+        shard: ShardId,
+        xid: Xid,
+    },
     /// The connection ended; its session, if any, lives on until it expires. Answers to it may be dropped.
     Gone {
         origin: Origin,

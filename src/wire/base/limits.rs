@@ -142,6 +142,9 @@ pub const TURN_NANOS: u64 = 1_000_000;
 /// between the slices of a longer reply. A slice takes less than [`VISIT_NANOS`].
 pub const ENTRIES_AT_ONCE: usize = 4096;
 
+/// From this many children on, a shard caches the sorted names.
+pub const CACHED_CHILDREN_MIN: usize = 16;
+
 /// The most children in one page. A page also ends before its reply would exceed `jute.maxbuffer`.
 pub const PAGE_ENTRIES_MAX: usize = 10_000;
 

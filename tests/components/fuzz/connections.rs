@@ -295,7 +295,7 @@ impl World {
     }
 
     fn accept(&mut self) -> ConnId {
-        self.shard.on_accept("127.0.0.1:4000".parse().expect("an address"), self.now, &mut self.shard_out)
+        self.shard.on_accept("127.0.0.1:4000".parse().expect("an address"), self.now)
     }
 
     /// As a socket would: a connection that is not read keeps its bytes to itself, here for ever.

@@ -97,11 +97,13 @@ impl Rig {
         let mut replica = booted.replica;
         replica.note_writers(now);
         let shard = |number| {
-            let settings = shard::Settings::defaults(ShardId(number), SHARDS, 2000);
+            let settings = shard::Settings {
+                samples_requests: number == 0,
+                ..shard::Settings::defaults(ShardId(number), SHARDS, 2000)
+            };
             Shard::new(settings, replica.tree().replicate(), replica.last_committed(), now.mono)
         };
-        let (mut shard, bystander) = (shard(0), shard(1));
-        shard.sample_requests();
+        let (shard, bystander) = (shard(0), shard(1));
         let (shard_says, conns) = (shard::Effects::default(), Vec::new());
         Rig { replica, shard, bystander, conns, now, shard_says, replica_says: booted.effects }
     }
@@ -129,7 +131,7 @@ impl Rig {
     }
 
     pub(crate) fn accept(&mut self) -> ConnId {
-        self.shard.on_accept("127.0.0.1:4000".parse().unwrap(), self.now, &mut self.shard_says)
+        self.shard.on_accept("127.0.0.1:4000".parse().unwrap(), self.now)
     }
 
     /// A client with a session of its own.

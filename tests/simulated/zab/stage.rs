@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkeeper_machines::replica::{
-    self, Effects, EmptyDisk, EnsembleSettings, EpochFile, PeerEffect, PeerNews, PeerPort, Replica, Settings,
-    SnapshotSettings, Stretch, StretchEffect, StretchNews,
+    self, Effects, EmptyDisk, EnsembleSettings, EpochFile, PeerEffect, PeerNews, PeerPort, ReadEffect, ReadNews,
+    Replica, Settings, SnapshotSettings, Stretch, StretchEffect, StretchNews,
 };
-use ringkeeper_state::journal::{self, DiskEffect, DiskNews};
+use ringkeeper_state::journal::{self, DiskEffect, DiskNews, Rewound};
 use ringkeeper_state::mail::{Service, ToReplica, ToShard};
 use ringkeeper_wire::base::{Instant, LinkId, Now, PeerAddress, ServerId, WallMs};
 use ringkeeper_wire::codec::peer::Packet;
@@ -229,7 +229,7 @@ impl Stage {
         }
         self.turn(member, |replica, now, out| match news {
             News::Disk(news) => replica.on_disk(news, now, out),
-            News::Stretch(news) => replica.on_stretch(news, now, out),
+            News::Stretch(news) => replica.on_read(ReadNews::Stretch(news), now, out),
             News::Epoch(file, epoch) => replica.on_peer(PeerNews::EpochWritten { file, epoch }, now, out),
             News::Accepted(link, port) => {
                 let from = "10.0.0.1:9".parse().expect("an address");
@@ -260,8 +260,13 @@ impl Stage {
         if std::mem::replace(&mut self.actor(member).leads, leads) != leads {
             self.telling.tell(member, if leads { "leads" } else { "leads no more" });
         }
+        let mut rewinds = false;
         for effect in out.disk {
-            self.ask_disk(member, DiskRequest::Disk(effect));
+            match effect {
+                DiskEffect::Preserve(_) | DiskEffect::Measure(_) => {}
+                DiskEffect::Rewind(_) => rewinds = true,
+                effect => self.ask_disk(member, DiskRequest::Disk(effect)),
+            }
         }
         for effect in out.peer {
             match effect {
@@ -274,17 +279,28 @@ impl Stage {
                 PeerEffect::WriteLists(_) | PeerEffect::Admit { .. } => panic!("the list of servers never changes"),
             }
         }
-        for effect in out.stretches {
-            self.read_stretch(member, effect);
+        let mut reload = None;
+        for effect in out.reads {
+            match effect {
+                ReadEffect::Stretch(effect) => self.read_stretch(member, effect),
+                ReadEffect::Reload(order) => reload = Some(order),
+            }
         }
         for (_, mail) in out.mail {
             self.tell_client(member, mail);
         }
-        if let Some(what) = out.reload {
+        if rewinds {
+            let (now, mut out) = (self.now(), Effects::default());
+            let replica = self.actor(member).replica.as_mut().expect("it has asked for it");
+            replica.on_disk(DiskNews::Rewound(Rewound::Refused("this disk cannot rewind".to_owned())), now, &mut out);
+            replica.on_turn_end(now, &mut out);
+            self.carry_out(member, out);
+        }
+        if let Some(order) = reload {
             let (now, mut out) = (self.now(), Effects::default());
             let Actor { replica, disk, .. } = self.actor(member);
             let replica = replica.as_mut().expect("it has asked for it");
-            replica.on_reloaded(replica.reload_order(what).read(&disk.files), now, &mut out);
+            replica.on_read(ReadNews::Reloaded(Box::new(order.read(&disk.files))), now, &mut out);
             self.carry_out(member, out);
         }
         if let Some(halt) = out.halt {

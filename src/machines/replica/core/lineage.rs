@@ -18,15 +18,15 @@
 //!
 //! The server acknowledges, votes, starts regular snapshots and purges only in *Same*. `grid.rs` lists all transitions.
 
-use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId, Succession};
+use crate::replica::{Effects, ReadEffect, Reload, Settings};
+use ringkeeper_state::journal::{DiskEffect, JournalProgress, Reach, SegmentId, Succession};
 use ringkeeper_state::mail::{self, ToShard};
 use ringkeeper_wire::base::{Epoch, Now, ShardId, Zxid};
 use ringkeeper_wire::marks::mark;
 
 use super::Core;
 use super::storage::{DiskHandler, Storage};
-use crate::replica::recovery::{JournalProgress, ReloadOrder, State};
-use crate::replica::{Effects, Reload, Settings};
+use crate::replica::recovery::{ReloadOrder, State};
 
 /// How the lineage in memory and the one on disk relate.
 #[derive(Default, Debug)]
@@ -34,7 +34,7 @@ pub(crate) enum LineageState {
     /// Disk and memory agree, except for the records in the journal's queue.
     #[default]
     Same,
-    /// The driver is reloading the state from disk ([`Effects::reload`]), or rewinding the journal
+    /// The driver is reloading the state from disk ([`ReadEffect::Reload`](crate::replica::ReadEffect::Reload)), or rewinding the journal
     /// (`truncation.rs`). The journal begins no write meanwhile.
     Reading,
     // The module's comment describes these three states.
@@ -78,26 +78,21 @@ impl LineageState {
 
 impl Storage {
     /// Asks the driver for a state that is on disk.
-    pub(crate) fn request_reload(&mut self, what: Reload, out: &mut Effects) {
+    pub(crate) fn request_reload(&mut self, what: Reload, settings: &Settings, out: &mut Effects) {
         assert!(
             matches!(self.lineage, LineageState::Same | LineageState::Unwritten),
             "the disk is read again while it is {:?}",
             self.lineage
         );
         self.lineage = LineageState::Reading;
-        out.reload = Some(what);
-    }
-
-    /// Builds the request for the thread that reloads the state from disk.
-    pub(crate) fn reload_order(&self, settings: &Settings, what: Reload) -> ReloadOrder {
         let last = (!self.is_damaged()).then(|| self.journal.last_durable());
-        ReloadOrder { what, last, settings: settings.clone() }
+        out.reads.push(ReadEffect::Reload(Box::new(ReloadOrder { what, last, settings: settings.clone() })));
     }
 
     /// Reloads the state from disk if an aborted synchronization has left part of a new lineage in memory.
-    pub(crate) fn reload_if_disk_differs(&mut self, out: &mut Effects) {
+    pub(crate) fn reload_if_disk_differs(&mut self, settings: &Settings, out: &mut Effects) {
         if matches!(self.lineage, LineageState::Unwritten) {
-            self.request_reload(Reload::All, out);
+            self.request_reload(Reload::All, settings, out);
         }
     }
 
@@ -227,6 +222,11 @@ impl DiskHandler<'_> {
     /// # Panics
     /// If the state is not `Unwritten`, or a journal write is in flight.
     pub(crate) fn replace_on_disk(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+        self.replace_preserving(None, epoch, now, out);
+    }
+
+    /// `earlier`: the range of the old files that stays readable for `ringkeeper history`.
+    fn replace_preserving(&mut self, earlier: Option<Reach>, epoch: i64, now: Now, out: &mut Effects) {
         assert!(
             matches!(self.storage.lineage, LineageState::Unwritten),
             "a lineage is published that is {:?}",
@@ -234,6 +234,7 @@ impl DiskHandler<'_> {
         );
         self.cancel_snapshot(out);
         let (new_zxid, epoch) = (self.zxids.proposed, Epoch(epoch));
+        out.disk.push(DiskEffect::Preserve(Succession { floor: self.storage.journal.next_floor(), earlier }));
         if let Some(unreadable) = &mut self.storage.unreadable {
             if mark("damaged files are kept before they are replaced") {
                 out.disk.push(DiskEffect::LinkDamaged { below: self.storage.journal.next_floor() });
@@ -242,8 +243,7 @@ impl DiskHandler<'_> {
             out.disk
                 .extend(unreadable.snapshots.extract_if(.., |old| *old == new_zxid).map(DiskEffect::SetAsideSnapshot));
         }
-        // Tell the driver where the new journal starts. `earlier: None` keeps no old files for `ringkeeper history`.
-        out.succession = Some(Succession { floor: self.storage.journal.restart(new_zxid), earlier: None });
+        self.storage.journal.restart(new_zxid);
         let snapshots = self.storage.snapshots.take_file_list();
         self.storage.lineage = LineageState::Writing(Replaced { new_zxid, epoch, snapshots, segments: Vec::new() });
         self.start_snapshot(epoch, now, out);
@@ -258,12 +258,11 @@ impl DiskHandler<'_> {
         if earlier.through > self.zxids.proposed && mark("the kept past ends at the truncation") {
             earlier.through = self.zxids.proposed;
         }
-        self.replace_on_disk(epoch, now, out);
         // Keep the old files only if they are readable and disk space is plentiful.
-        if !self.storage.is_damaged() && self.storage.snapshots.space.is_ample() && mark("the committed past is kept") {
-            out.succession = Some(Succession { floor: self.storage.journal.floor(), earlier: Some(earlier) });
-            self.storage.snapshots.space.may_have_pre_sync_files = true;
-        }
+        let keeps =
+            !self.storage.is_damaged() && self.storage.snapshots.space.is_ample() && mark("the committed past is kept");
+        self.replace_preserving(keeps.then_some(earlier), epoch, now, out);
+        self.storage.snapshots.space.may_have_pre_sync_files |= keeps;
     }
 
     /// Called when the leader whose lineage is being written has gone. Before the new snapshot is renamed, the disk

@@ -176,6 +176,7 @@ impl Core {
             }
             ToReplica::Submit(submit) => self.on_submit(&submit, now),
             ToReplica::Connect(connect) => self.on_connect(&connect, now, out),
+            ToReplica::Barrier { .. } => unreachable!("the shards of a standalone server have every committed write"),
             // A connection has closed.
             ToReplica::Gone { origin, session } => self.sessions.on_gone(session, origin),
             // A shard reports which sessions' clients were active, which restarts their timeouts.
@@ -202,6 +203,10 @@ impl Core {
         self.settings.multi_ops_max = settings.multi_ops_max;
         self.storage.snapshots.retune(&settings.snapshots, now.mono);
         self.settings.snapshots = settings.snapshots;
+        self.settings.tree_limit = settings.tree_limit;
+        self.settings.purges_when_full = settings.purges_when_full;
+        self.settings.snapshots_by_bytes = settings.snapshots_by_bytes;
+        self.settings.spares_history = settings.spares_history;
     }
 
     /// The periodic work of a standalone server.
@@ -248,6 +253,7 @@ impl Core {
                 self.storage.rename_snapshot_when_durable(out);
                 self.disk().write_next_batch(now, out);
             }
+            DiskNews::Room(_) | DiskNews::Rewound(_) => unreachable!("the replica routes these"),
             DiskNews::SnapshotReady => self.disk().on_snapshot_ready(out),
             DiskNews::SnapshotWritten(zxid) => self.disk().on_snapshot_written(zxid, now),
             DiskNews::SnapshotFailed(zxid, what) => self.disk().on_snapshot_failed(zxid, &what, out),

@@ -21,8 +21,6 @@ pub(crate) struct Storage {
     pub lineage: LineageState,
     /// How often the state in memory was replaced. A backup in progress fails if this count changes.
     pub replacements: u64,
-    /// The driver can truncate the journal in place ([`RewindOrder`](super::truncation::RewindOrder)).
-    pub can_rewind: bool,
     /// The in-place truncation that is in progress. The journal starts no write meanwhile.
     pub(super) rewinding: Option<Rewinding>,
     /// The files that were unreadable at startup. Cleared once a leader's data has replaced them.
@@ -61,7 +59,6 @@ impl Storage {
             snapshots,
             lineage: LineageState::Same,
             replacements: 0,
-            can_rewind: false,
             rewinding: None,
             unreadable,
             has_durable_batch: false,

@@ -5,14 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper_state::journal::{BatchId, JournalEnd, Rewind};
+use ringkeeper_state::journal::{RewindOrder, Rewound};
 use ringkeeper_state::session::{Owner, SessionTable};
 use ringkeeper_wire::base::{Epoch, Origin, SessionId, Zxid};
 use ringkeeper_wire::marks::mark;
 
 use super::storage::Storage;
 use super::{Core, LineageState};
-use crate::replica::recovery::{BootMedia, JournalProgress};
 use crate::replica::{Effects, Replica};
 
 /// A session whose createSession is among the truncated proposals.
@@ -23,38 +22,6 @@ pub(crate) struct TruncatedSession {
     pub opened_ms: i32,
     /// The current timeout, which a reconnection may have changed.
     pub live_ms: i32,
-}
-
-/// Asks the driver to rewind the journal. The driver makes `progress` durable, then carries out the writes of
-/// [`RewindOrder::plan`], and then calls [`Replica::on_rewound`].
-#[derive(Clone, Copy, Debug)]
-pub struct RewindOrder {
-    /// The new content of the progress file, lowered to `to`. With the old content, a restart would report the shorter
-    /// journal as damaged.
-    pub progress: JournalProgress,
-    /// The last zxid to keep.
-    pub to: Zxid,
-    /// The journal's identity.
-    journal: u64,
-    /// The journal's last batch.
-    last: BatchId,
-}
-
-impl RewindOrder {
-    /// Reads the end of the journal, and returns the writes that truncate it.
-    pub fn plan(&self, media: &dyn BootMedia) -> Result<Rewind, String> {
-        let mut read =
-            |segment, offset, length, into: &mut Vec<u8>| media.read_segment_at(segment, offset, length, into);
-        Rewind::plan(self.journal, (self.progress.segment, self.last), self.to, &mut read)
-    }
-}
-
-#[derive(Debug)]
-pub enum Rewound {
-    Done(JournalEnd),
-    /// The journal is unchanged.
-    Refused(String),
-    Failed(String),
 }
 
 /// A pending rewind of the journal to `to`.
@@ -143,8 +110,7 @@ impl Storage {
         // rewind, because it would still contain the dropped proposals.
         let is_idle_and_intact =
             self.journal.landed_in().is_some() && self.journal.queued_batches() == 0 && !self.is_damaged();
-        if self.can_rewind
-            && is_of_older_epoch
+        if is_of_older_epoch
             && is_idle_and_intact
             && !self.snapshots.has_any_after(to)
             && mark("the journal is rewound")

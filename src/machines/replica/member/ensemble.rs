@@ -2,7 +2,8 @@
 //! `reconfig/mod.rs` has the methods that change the list of servers, and `peers.rs` has the methods that detect which
 //! software the other members run.
 
-use ringkeeper_wire::base::{Instant, ServerId, limits};
+use crate::replica::{ApacheLimits, EnsembleSettings, Settings};
+use ringkeeper_wire::base::{Instant, ServerId};
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_zab::sessions::Peers;
 use ringkeeper_zab::{Leader, Views};
@@ -14,7 +15,6 @@ use super::learner::dialling::Connector;
 use super::reconfig::membership::Membership;
 use super::wrong_trees::UnconfirmedCopy;
 use crate::replica::recovery::CommitsOnDisk;
-use crate::replica::{ApacheLimits, EnsembleSettings};
 
 pub(crate) struct Ensemble {
     /// The settings include the active list of servers, which only [`Membership`] changes.
@@ -34,7 +34,7 @@ pub(crate) struct Ensemble {
     pub commits: KnownCommits,
 }
 
-/// Settings that Apache does not have.
+/// A copy of those [`Settings`] that the member's parts need without the core.
 pub(crate) struct Tuning {
     /// How long clients wait at most for an election. With 0 they are disconnected at once.
     pub hold_ms: u64,
@@ -56,14 +56,20 @@ impl Tuning {
 }
 
 impl Ensemble {
-    pub(crate) fn new(settings: EnsembleSettings, commits: CommitsOnDisk, seed: u64, now: Instant) -> Ensemble {
+    pub(crate) fn new(
+        settings: EnsembleSettings,
+        all: &Settings,
+        commits: CommitsOnDisk,
+        seed: u64,
+        now: Instant,
+    ) -> Ensemble {
         Ensemble {
             tuning: Tuning {
-                hold_ms: limits::ELECTION_HOLD_MS,
-                apache_limits: None,
-                apache_keeps_ttl_znodes: false,
-                early_commit_from_us: None,
-                backlog_bytes_max: limits::BACKLOG_BYTES_MAX,
+                hold_ms: all.election_hold_ms,
+                apache_limits: all.apache_limits,
+                apache_keeps_ttl_znodes: all.apache_keeps_ttl_znodes,
+                early_commit_from_us: all.early_commit_from_us,
+                backlog_bytes_max: all.backlog_bytes_max,
             },
             membership: Membership::default(),
             voting: Voting::new(&settings, now),

@@ -10,20 +10,19 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use ringkeeper_state::journal::BatchId;
+use ringkeeper_state::journal::{BatchId, Rewound};
 use ringkeeper_state::mail::{MissingWrites, Service, ToReplica};
 use ringkeeper_wire::base::{AuthIds, Epoch, LinkId, Now, ServerId, SessionId};
 
-use super::Member;
 use super::epoch_change::plan::TransferError;
 use super::links::LinkKind;
 use super::role::{Master, Role, RoleExit};
 use super::steps::{Step, Steps};
 use super::write_path::{count_acks, on_durable};
-use super::{keeper, writers};
+use super::{Member, keeper, writers};
 use crate::replica::core::{Core, EndAt};
-use crate::replica::room::RoomNews;
-use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, ReloadResult, Rewound, StretchNews};
+use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, ReloadResult, StretchNews};
+use ringkeeper_state::room::RoomNews;
 
 /// The core, the time and the effects buffer, borrowed for one event. A driver's turn may have many events, and ends
 /// with [`Member::on_turn_end`].
@@ -181,13 +180,13 @@ impl Member {
         self.on_turn_end(turn);
     }
 
-    /// The state that [`Effects::reload`] asked for has been read.
+    /// The state that [`ReadEffect::Reload`](crate::replica::ReadEffect::Reload) asked for has been read.
     pub(crate) fn on_reloaded(&mut self, reloaded: ReloadResult, turn: &mut Turn<'_>) {
         self.handle(turn, |member, cx| member.reload(reloaded, cx));
         self.handle(turn, Member::seek_leader_when_disk_idle);
     }
 
-    /// The driver has finished a [`RewindOrder`](crate::replica::RewindOrder), which truncates the journal.
+    /// The driver has finished a [`RewindOrder`](ringkeeper_state::journal::RewindOrder), which truncates the journal.
     pub(crate) fn on_rewound(&mut self, outcome: Rewound, turn: &mut Turn<'_>) {
         turn.core.on_rewound(outcome, turn.out);
         self.handle(turn, |member, cx| {

@@ -13,9 +13,9 @@ use super::Member;
 use super::events::Context;
 use super::handlers::FollowHandler;
 use super::role::{Role, RoleExit};
-use crate::replica::EpochEnds;
 use crate::replica::core::Core;
 use crate::replica::recovery::CommitsOnDisk;
+use ringkeeper_state::journal::EpochEnds;
 
 pub(super) const WRITES_MISSING: &str =
     "the server has acknowledged writes that the ensemble lacks, and stays out of it";

@@ -56,7 +56,7 @@ mod wrong_trees;
 
 use bytes::Bytes;
 use ringkeeper_state::session::Ended;
-use ringkeeper_wire::base::{Now, SplitMix64, Zxid, limits};
+use ringkeeper_wire::base::{Now, SplitMix64, Zxid};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use ringkeeper_zab::detector::FalseAlarms;
 
@@ -64,7 +64,7 @@ use self::clients::Clients;
 use self::election::data::DataState;
 use self::election::diagnostics::Diagnostics;
 use self::election::stalls::DiskStalls;
-use self::ensemble::{Ensemble, Tuning};
+use self::ensemble::Ensemble;
 use self::epoch_change::plan::EpochChange;
 use self::epoch_change::priority::Priority;
 pub(super) use self::events::Turn;
@@ -77,7 +77,7 @@ use self::role::Role;
 use self::steps::IdleSteps;
 use crate::replica::core::Core;
 use crate::replica::recovery::{CheckedEpochs, CommitsOnDisk};
-use crate::replica::{EnsembleSettings, PeerEffect, ReplicaSettings};
+use crate::replica::{EnsembleSettings, PeerEffect};
 
 /// The part of a replica that deals with the other servers. All fields but `role` outlive role changes.
 pub(super) struct Member {
@@ -132,18 +132,19 @@ impl Member {
             data: DataState::at_start(&epochs, snapshot_count, prepared, &settings, core),
             clients: Clients::new(&settings, core.settings.shard_count, now.mono),
             learner_sync: LearnerSync::new(core.zxids.proposed, recent, settings.catch_up.commit_log_count),
-            ensemble: Ensemble::new(settings, commits, seed, now.mono),
+            ensemble: Ensemble::new(settings, &core.settings, commits, seed, now.mono),
             shared_secret: None,
             steps: IdleSteps::default(),
             links: Links::default(),
             port_checks: PortChecks::default(),
-            false_alarms: FalseAlarms::new(limits::LEADER_TIMEOUT_MS),
+            false_alarms: FalseAlarms::new(core.settings.leader_timeout_ms),
             epoch_change: EpochChange::default(),
             priority: Priority::default(),
             stalls: DiskStalls::default(),
             diagnostics: Diagnostics::new(now.mono),
         });
         turn.out.peer.extend(epochs.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
+        member.priority.configured = core.settings.leader_priority;
         let ensemble = &mut member.ensemble;
         begin_session_ids(ensemble, core, now);
         core.proposals.are_replicated = true; // Unlike a standalone server, a member sends what it orders to others.
@@ -157,19 +158,6 @@ impl Member {
         ensemble.membership.detect_foreign_list(&ensemble.settings, core);
         ensemble.load_pending_view(core, now, turn.out);
         member
-    }
-
-    /// Applies the settings that Apache does not have. Call once, before any event.
-    pub(super) fn tune(&mut self, settings: &ReplicaSettings) {
-        self.ensemble.tuning = Tuning {
-            hold_ms: settings.election_hold_ms,
-            apache_limits: settings.apache_limits,
-            apache_keeps_ttl_znodes: settings.apache_keeps_ttl_znodes,
-            early_commit_from_us: settings.early_commit_from_us,
-            backlog_bytes_max: settings.backlog_bytes_max,
-        };
-        self.false_alarms = FalseAlarms::new(settings.leader_timeout_ms);
-        self.priority.configured = settings.leader_priority;
     }
 
     /// Limits the committed transactions that are kept in memory for learners. They may fill at most half of a

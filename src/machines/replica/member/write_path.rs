@@ -59,10 +59,6 @@ impl Member {
             return; // The connection is being closed; the client will see a connection loss.
         }
         let session = submit.session;
-        let is_barrier = session == SessionId::NONE;
-        if is_barrier {
-            return self.clients.barriers.on_barrier_request(&submit, &mut self.role, &mut self.clients.requests, cx);
-        }
         cx.core.telemetry.on_request();
         // If this session has a `reconfig` that waits for new voters, that request must be ordered first.
         self.order_parked_reconfig_of(session, cx);

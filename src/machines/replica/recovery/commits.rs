@@ -2,11 +2,11 @@
 //!
 //! Neither the journal nor a snapshot records that, and both may end with proposals that never had a quorum.
 
-use ringkeeper_state::journal::JournalPosition;
+use ringkeeper_state::journal::{EpochEnds, JournalPosition, JournalProgress};
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::marks::mark;
 
-use super::{BootMedia, EpochEnds, Inventory, JournalProgress};
+use super::{BootMedia, Inventory};
 
 /// What a member's disk says about commits. Every zxid is at most the last on the disk.
 #[derive(Clone, Copy, Debug, Default)]

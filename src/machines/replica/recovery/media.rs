@@ -2,12 +2,12 @@
 
 use std::io::{self, Read};
 
-use ringkeeper_state::journal::{Damage, SegmentId};
+use ringkeeper_state::journal::{Damage, JournalProgress, Rewind, RewindOrder, SegmentId};
 use ringkeeper_state::snapshot::{self, Loaded, SnapshotError};
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_wire::base::Zxid;
 
-use super::{EpochError, Epochs, JournalProgress};
+use super::{EpochError, Epochs};
 
 /// Read access to snapshots and journal segments, implemented by the real server and the simulator. Used at startup,
 /// and later by [`reload`](super::reload) and [`Stretch`](super::Stretch).
@@ -15,6 +15,10 @@ pub trait BootMedia {
     /// Makes all files durable, whoever wrote them. Media in memory have nothing to do.
     fn sync(&self) -> io::Result<()> {
         Ok(())
+    }
+    /// The writes that carry out a rewind, or why there are none.
+    fn plan_rewind(&self, order: &RewindOrder) -> Result<Rewind, String> {
+        order.plan(&mut |segment, offset, length, into| self.read_segment_at(segment, offset, length, into))
     }
     /// Complete snapshots, in any order.
     fn snapshots(&self) -> io::Result<Vec<Zxid>>;

@@ -4,7 +4,6 @@
 //! This module only reads, at startup or beside a running server, and keeps no state.
 
 mod commits;
-mod epoch_ends;
 mod epochs;
 mod lost_quorum;
 mod media;
@@ -15,14 +14,14 @@ mod rebuild;
 mod stretch;
 
 pub(super) use commits::CommitsOnDisk;
-pub use epoch_ends::EpochEnds;
+
 pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR, check_epochs};
 pub use lost_quorum::{BackupFacts, NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
 pub use old_purges::check_old_purge;
 pub(super) use old_purges::may_lack_overlap_segment;
 pub(super) use proof::{EpochDamage, highest_known_epochs};
-pub use proof::{JournalProgress, verify_epochs, verify_journal};
+pub use proof::{verify_epochs, verify_journal};
 pub use rebuild::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};
 pub(super) use stretch::put_committed;
 pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder};

@@ -3,46 +3,12 @@
 //! A truncated journal or an outdated epoch file looks valid by itself. So a running server keeps a [`JournalProgress`]
 //! in each of its directories. This progress may lag but is never ahead, so files that are behind it are damaged.
 
-use ringkeeper_state::journal::{Damage, JournalPosition, PROGRESS_FILE, SegmentId};
+use ringkeeper_state::journal::{Damage, JournalPosition, JournalProgress, PROGRESS_FILE, SegmentId};
 use ringkeeper_wire::base::{Epoch, Zxid, limits};
 
 use super::epochs::{file_name, is_epoch};
-use super::{BootError, BootMedia, CheckedEpochs, EpochEnds, EpochError, Epochs, Inventory, REPAIR, check_epochs};
+use super::{BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, REPAIR, check_epochs};
 use crate::replica::EpochFile;
-
-/// A lower bound of the data and the epochs that a server has had on its disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct JournalProgress {
-    /// The newest journal segment known to have existed.
-    pub segment: SegmentId,
-    /// The last zxid of a durable batch in that segment. `None` if only the file's existence is known.
-    pub through: Option<Zxid>,
-    /// acceptedEpoch. 0 on a standalone server.
-    pub accepted: i64,
-    /// currentEpoch. 0 on a standalone server.
-    pub current: i64,
-    /// The last zxid that a member knew to be committed. It may be ahead of `through`.
-    pub committed: Option<Zxid>,
-    /// Set while a member stays out of its ensemble, because the ensemble lacks its commits after this zxid.
-    pub missing_after: Option<Zxid>,
-    pub epoch_ends: EpochEnds,
-}
-
-impl JournalProgress {
-    /// The furthest position and the highest epochs in these files. The commits are left out (`commits.rs`).
-    pub fn of_all(progress_files: &[JournalProgress]) -> JournalProgress {
-        let (segment, through) =
-            progress_files.iter().map(|progress| (progress.segment, progress.through)).max().unwrap_or_default();
-        let highest = |epoch: fn(&JournalProgress) -> i64| progress_files.iter().map(epoch).max().unwrap_or(0);
-        JournalProgress {
-            segment,
-            through,
-            accepted: highest(|progress| progress.accepted),
-            current: highest(|progress| progress.current),
-            ..JournalProgress::default()
-        }
-    }
-}
 
 /// Fails if the journal, which ends at `position`, was once longer. Read `progress_files` before listing the files
 /// (`inventory`). Otherwise a running server could advance the progress beyond the listing.

@@ -351,11 +351,11 @@ fn reload_below(media: &dyn BootMedia, settings: &Settings, bound: Zxid) -> Resu
     Ok(rebuild(media, &inventory, tree_rules(settings), Some(bound), 1, |_, _| {})?.state)
 }
 
-/// An order to read the state that [`Effects::reload`](crate::replica::Effects::reload) asks for. The order and its
+/// An order to read the state that [`ReadEffect::Reload`](crate::replica::ReadEffect::Reload) asks for. The order and its
 /// result are plain values, so that another thread can do the reading while the member goes on.
 #[derive(Clone, Debug)]
 pub struct ReloadOrder {
-    pub(in crate::replica) what: Reload,
+    pub what: Reload,
     /// Where the disk's lineage ends; `None` if the start could not read it.
     pub(in crate::replica) last: Option<Zxid>,
     pub(in crate::replica) settings: Settings,

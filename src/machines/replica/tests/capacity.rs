@@ -14,7 +14,8 @@ fn weight(members: &Members, at: usize) -> u64 {
 }
 
 fn limit(members: &mut Members, at: usize, bytes: u64) {
-    members.replicas[at].set_tree_limit(TreeLimit { bytes, error: FULL });
+    members.replicas[at].core.settings.tree_limit = TreeLimit { bytes, error: FULL };
+    members.replicas[at].take_live_settings();
 }
 
 fn set_data(path: &str, data: &[u8]) -> (OpCode, Bytes) {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_state::journal::{DiskEffect, Rewound};
 use ringkeeper_wire::base::{ConnId, LinkId, PeerAddress, ServerId, SessionId, WallMs, Xid};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{AckEpoch, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
@@ -117,16 +117,27 @@ impl Rig {
                 }
             }
         }
-        self.stretches.extend(out.stretches);
         self.mail.extend(out.mail.into_iter().map(|(_, mail)| mail));
-        if let Some(what) = out.reload {
-            let disk = self.disk.clone();
-            self.take(&mut |replica, now, out| replica.on_reloaded(replica.reload_order(what).read(&disk), now, out));
+        for effect in out.reads {
+            match effect {
+                ReadEffect::Stretch(effect) => self.stretches.push(effect),
+                ReadEffect::Reload(order) => {
+                    let disk = self.disk.clone();
+                    self.take(&mut |replica, now, out| {
+                        replica.on_read(ReadNews::Reloaded(Box::new(order.read(&disk))), now, out)
+                    });
+                }
+            }
         }
         assert_eq!(out.halt, None);
     }
 
     fn disk_effect(&mut self, effect: DiskEffect) {
+        if let DiskEffect::Rewind(_) = effect {
+            return self.take(&mut |replica, now, out| {
+                replica.on_disk(DiskNews::Rewound(Rewound::Refused("this disk cannot rewind".to_owned())), now, out)
+            });
+        }
         self.disk.carry_out(&effect);
         if let DiskEffect::WriteBatch(batch) = &effect {
             self.logged += batch.record_count;

@@ -173,7 +173,8 @@ impl Members {
     }
 
     fn carry_out(&mut self, at: usize, out: Effects) {
-        assert!(out.halt.is_none() && out.reload.is_none(), "{:?} {:?}", out.halt, out.reload);
+        let reloads = out.reads.iter().any(|it| matches!(it, ReadEffect::Reload(_)));
+        assert!(out.halt.is_none() && !reloads, "{:?} {:?}", out.halt, out.reads);
         self.news.extend(out.disk.iter().filter_map(DiskEffect::done).map(|news| (at, News::Disk(news))));
         let sent = out.peer.iter().map(|it| if let PeerEffect::Send { bytes, .. } = it { bytes.len() } else { 0 });
         let stored =

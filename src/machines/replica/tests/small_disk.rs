@@ -4,20 +4,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringkeeper_state::journal::{DiskNews, SegmentId};
+use ringkeeper_state::room::{RoomNews, Volume};
 use ringkeeper_wire::base::SplitMix64;
 use ringkeeper_wire::marks;
 
 use super::*;
-use crate::replica::room::Volume;
 
 /// A *lane* stands for one disk thread, which works in order. Lane 0 writes batches, lane 1 creates and deletes files
 /// and measures space, and lane 2 writes snapshots.
 const LANES: usize = 3;
-
-enum Work {
-    Effect(DiskEffect),
-    Measure,
-}
 
 /// Knows only the lengths of its files.
 #[derive(Default)]
@@ -26,7 +21,7 @@ struct SmallDisk {
     segments: BTreeMap<SegmentId, u64>,
     snapshots: BTreeMap<Zxid, u64>,
     draft: (Zxid, u64),
-    lanes: [VecDeque<Work>; LANES],
+    lanes: [VecDeque<DiskEffect>; LANES],
 }
 
 impl SmallDisk {
@@ -44,17 +39,19 @@ impl SmallDisk {
         for effect in out.disk.drain(..) {
             let lane = match effect {
                 DiskEffect::WriteBatch(_) => 0,
-                DiskEffect::PrepareSegment { .. } | DiskEffect::DeleteSegment(_) | DiskEffect::DeleteSnapshot(_) => 1,
+                DiskEffect::PrepareSegment { .. }
+                | DiskEffect::DeleteSegment(_)
+                | DiskEffect::DeleteSnapshot(_)
+                | DiskEffect::Measure(_) => 1,
                 _ => 2,
             };
-            self.lanes[lane].push_back(Work::Effect(effect));
+            self.lanes[lane].push_back(effect);
         }
-        self.lanes[1].extend(out.room.take().map(|_| Work::Measure));
     }
 
-    fn carry_out(&mut self, work: Work) -> Result<Option<DiskNews>, RoomNews> {
-        let Work::Effect(effect) = work else { return Err(RoomNews::Measured(self.room())) };
+    fn carry_out(&mut self, effect: DiskEffect) -> Result<Option<DiskNews>, RoomNews> {
         match &effect {
+            DiskEffect::Measure(_) => return Err(RoomNews::Measured(self.room())),
             DiskEffect::PrepareSegment { segment, bytes, recycle } => {
                 self.segments.retain(|id, _| id != segment && Some(*id) != *recycle);
                 if self.lacks(*bytes) {
@@ -101,7 +98,7 @@ impl Run {
             let work = self.disk.lanes[lane].pop_front_if(|_| self.rng.below(slowness) == 0);
             match work.map_or(Ok(None), |work| self.disk.carry_out(work)) {
                 Ok(news) => news.into_iter().for_each(|news| replica.on_disk(news, now, out)),
-                Err(news) => replica.on_room(news, now, out),
+                Err(news) => replica.on_disk(DiskNews::Room(news), now, out),
             }
         }
         replica.on_tick(now, out);

@@ -106,7 +106,7 @@ fn a_member_keeps_the_second_wrong_snapshot_and_can_replay_what_it_acknowledges(
     let (mut rig, mut leader) = with_a_wrong_tree();
     assert!(leader.commit(&mut rig, 1) && !leader.is_left(&mut rig, &[2, 3]));
     assert_eq!((rig.replica.service(), mismatch_count(&mut rig)), (Service::Everybody, 3));
-    let replayed = rig.replica.reload_order(Reload::All).read(&rig.disk).state.unwrap();
+    let replayed = reload(&rig.disk, &rig.replica.core.settings, rig.replica.last_durable()).unwrap();
     assert_eq!(replayed.zxid, leader.last);
 }
 

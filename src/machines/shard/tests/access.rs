@@ -22,7 +22,11 @@ fn set_mode(rig: &mut Rig, mode: AccessMode) {
     let users = [("app".to_owned(), id["app:".len()..].to_owned())];
     let own = vec![Acl { perms: Perms::ALL, id: Id::new("digest", &id) }];
     let subtrees = [("/".to_owned(), Vec::new()), ("/apps/own".to_owned(), own), (CLOSED.to_owned(), Vec::new())];
-    rig.shard.set_access(Some(Arc::new(AccessRules::new(Some(users.into()), subtrees.into()))), mode, rig.now.mono);
+    rig.shard.load_access_rules(
+        [Some(Arc::new(AccessRules::new(Some(users.into()), subtrees.into()))), None],
+        mode,
+        rig.now.mono,
+    );
 }
 
 /// With a client that owns `/apps/own`, except for [`CLOSED`].
@@ -120,7 +124,7 @@ fn every_operation_is_refused_or_in_report_mode_only_recorded() {
         assert_eq!((strict.mail().len(), refusal_count(&strict)), (0, 1), "{code} {path}");
 
         let [(mut lenient, conn), (mut open, _)] = [(); 2].map(|()| rig(AccessMode::Report));
-        open.shard.set_access(None, AccessMode::Enforce, open.now.mono);
+        open.shard.load_access_rules([None, None], AccessMode::Enforce, open.now.mono);
         let [reported, plain] = [&mut lenient, &mut open].map(|rig| {
             rig.send(conn, &single(code, path));
             (rig.output(conn), rig.mail().len())
@@ -145,12 +149,12 @@ fn no_read_shows_a_nested_subtree() {
 #[test]
 fn refusals_wait_behind_an_earlier_write_and_reach_the_audit_log() {
     let (mut rig, conn) = rig(AccessMode::Enforce);
-    assert!(rig.shard.refused_writes().is_empty());
+    rig.shard.settings.audits = true;
     let set = OpCode::SetData.code();
     let mixed = multi(OpCode::Multi, &[(set, "/apps/own"), (set, CLOSED), (set, "/apps/own")]);
     let requests = [delete_request(1, "/apps/own/x"), delete_request(2, CLOSED), get_data(3, CLOSED, false), mixed];
     assert!(errors(&mut rig, conn, &requests.concat()).is_empty());
-    assert_eq!((rig.mail().len(), rig.shard.refused_writes().len()), (1, 2));
+    assert_eq!((rig.mail().len(), rig.out.audit.len()), (1, 2));
     rig.answer(conn, ok(1));
     let output = rig.output(conn);
     assert_eq!(heads(&output), [(1, 0), (2, NO_AUTH), (3, NO_AUTH), (8, 0)]);
@@ -230,7 +234,7 @@ fn report_mode_records_a_plain_read_without_a_checked_login_and_a_hash_that_woul
     rig.commit(&create_with("/a", b"", &acl, false));
     let readable = vec![Acl { perms: Perms::READ, ..OPEN_ACL[0].clone() }];
     let rules = AccessRules::new(Some([].into()), [("/".to_owned(), readable)].into());
-    rig.shard.set_access(Some(Arc::new(rules)), AccessMode::Report, rig.now.mono);
+    rig.shard.load_access_rules([Some(Arc::new(rules)), None], AccessMode::Report, rig.now.mono);
     let conn = rig.connect();
     let requests = [auth("digest", "y:y"), get_data(1, "/", false), single(OpCode::GetAcl.code(), "/a")];
     assert_eq!(errors(&mut rig, conn, &requests.concat()), [0, 0, 0]);
@@ -245,7 +249,11 @@ fn on_the_way_to_its_subtree_a_client_gets_the_harmless_answers_and_nothing_else
     let own = vec![Acl { perms: Perms::ALL, id: Id::new("digest", &digest_id(DigestAlg::Sha1, b"app:right")) }];
     let subtrees =
         [("/", Vec::new()), ("/apps/own", own.clone()), ("/missing/own", own)].map(|(it, rule)| (it.to_owned(), rule));
-    rig.shard.set_access(Some(Arc::new(AccessRules::new(None, subtrees.into()))), AccessMode::Enforce, rig.now.mono);
+    rig.shard.load_access_rules(
+        [Some(Arc::new(AccessRules::new(None, subtrees.into()))), None],
+        AccessMode::Enforce,
+        rig.now.mono,
+    );
     let stranger = rig.connect();
     for (op, existing, missing) in [
         (OpCode::Exists, 0, no_node),
@@ -273,7 +281,7 @@ fn a_candidate_changes_no_answer_and_records_each_request_once() {
             let (mut rig, conn) = rig(AccessMode::Enforce);
             let present =
                 rig.shard.enforcer().unwrap().present.as_ref().map(|it| it.rules.clone()).filter(|_| has_rules);
-            rig.shard.set_access_files([present, candidate], AccessMode::Enforce, rig.now.mono);
+            rig.shard.load_access_rules([present, candidate], AccessMode::Enforce, rig.now.mono);
             rig.send(conn, &[single(code, CLOSED), single(code, "/apps/own")].concat());
             let recorded = rig.shard.enforcer().and_then(|it| Some(it.candidate.as_ref()?.table().rows));
             (rig.output(conn), rig.mail().len(), recorded)
@@ -300,7 +308,7 @@ fn a_resumed_sessions_login_counts_for_the_requests_that_it_follows() {
         ("other:right", None, &[NO_AUTH, NO_AUTH, 0]),
     ] {
         let (mut rig, _) = rig(AccessMode::Enforce);
-        rig.shard.accept_late_logins();
+        rig.shard.settings.accepts_late_logins = true;
         let conn = rig.accept();
         rig.send(conn, &renewal(ringkeeper_wire::base::SessionId(77)));
         rig.grant(conn);

@@ -149,7 +149,7 @@ fn a_shard_borrows_what_others_leave_and_gives_it_back() {
     let pool = crate::shard::Pool::default();
     let [mut busy, mut other] = [(); 2].map(|()| {
         let mut rig = Rig::with(|settings| (settings.allowance.memory_bytes, settings.shard_count) = (4_000_000, 4));
-        rig.shard = rig.shard.in_pool(&pool);
+        rig.shard.join_pool(&pool);
         rig
     });
     let watch = |rig: &mut Rig, rounds: usize| {

@@ -17,7 +17,7 @@ fn member() -> Rig {
 fn barriers(rig: &mut Rig) -> Vec<Xid> {
     rig.end_turn();
     let barrier = |mail| match mail {
-        ToReplica::Submit(submit) if submit.origin == Origin::barrier(ShardId(0)) => Some(submit.xid),
+        ToReplica::Barrier { xid, .. } => Some(xid),
         _ => None,
     };
     rig.mail().into_iter().filter_map(barrier).collect()
@@ -50,7 +50,7 @@ fn a_read_is_served_by_no_barrier_that_was_asked_for_before_it_came() {
 #[test]
 fn a_barrier_that_the_replica_has_dropped_holds_up_no_later_one() {
     let mut rig = member();
-    rig.shard.linearize_reads(true);
+    rig.shard.settings.linearizes_reads = true;
     for number in 1..3 {
         let conn = rig.connect();
         rig.send(conn, &get_data(1, "/", false));
@@ -63,7 +63,7 @@ fn a_barrier_that_the_replica_has_dropped_holds_up_no_later_one() {
 #[test]
 fn an_oversized_multi_read_waits_for_a_barrier() {
     let mut rig = member();
-    rig.shard.linearize_reads(true);
+    rig.shard.settings.linearizes_reads = true;
     let conn = rig.connect();
     let read = super::long_reads::repeated("/none", 60_000);
     rig.send(conn, &read[..100]);

@@ -112,7 +112,7 @@ fn amid_changes_a_read_in_slices_gives_the_reply_and_events_of_one_that_is_answe
 #[test]
 fn many_paths_and_long_replies_are_served_in_short_turns_with_the_memory_of_other_shards() {
     let mut rig = Rig::with(|it| (it.shard_count, it.allowance.memory_bytes) = (16, 320 << 20));
-    rig.shard = rig.shard.in_pool(&Pool::default());
+    rig.shard.join_pool(&Pool::default());
     let (conn, path) = (clickhouse(&mut rig), "/p".to_owned() + &"x".repeat(100));
     rig.commit(&create(&path, &[7; 1280]));
     let requests = [delete_request(9, "/none"), repeated(&path, 200_000), ping()].concat();

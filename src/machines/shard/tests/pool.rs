@@ -16,7 +16,7 @@ fn shards<const N: usize>(shard_count: u16, change: impl Fn(&mut Settings)) -> [
             settings.shard_count = shard_count;
             change(settings);
         });
-        rig.shard = rig.shard.in_pool(&pool);
+        rig.shard.join_pool(&pool);
         rig.tick();
         rig
     })

@@ -51,7 +51,7 @@ impl Rig {
     }
 
     pub(crate) fn accept(&mut self) -> ConnId {
-        self.shard.on_accept("127.0.0.1:4000".parse().unwrap(), self.now, &mut self.out)
+        self.shard.on_accept("127.0.0.1:4000".parse().unwrap(), self.now)
     }
 
     pub(crate) fn send(&mut self, conn: ConnId, bytes: &[u8]) {

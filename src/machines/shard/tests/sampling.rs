@@ -6,8 +6,7 @@ use ringkeeper_wire::base::ConnId;
 use super::rig::*;
 
 fn sampling() -> (Rig, ConnId) {
-    let mut rig = Rig::new();
-    rig.shard.sample_requests();
+    let mut rig = Rig::with(|settings| settings.samples_requests = true);
     rig.commit(&create("/n", &[7; 1000]));
     let conn = rig.connect();
     (rig, conn)

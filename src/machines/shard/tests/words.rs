@@ -135,10 +135,10 @@ pub(super) fn with_watches(rig: &mut Rig, count: usize) -> [ConnId; 2] {
 
 /// Plays the control thread.
 fn ask_for_list(rig: &mut Rig, conn: ConnId, word: &[u8]) {
-    rig.shard.delegate_lists();
+    rig.shard.settings.delegates_lists = true;
     rig.pass_ms(1000);
     rig.send(conn, word);
-    let mut order = rig.shard.take_list_order().unwrap();
+    let mut order = rig.out.lists.pop().unwrap();
     let report = Report { shards: vec![rig.shard.survey_part(order.kind)], ..Report::default() };
     order.render(&report, Into::into);
     order.answer(&mut rig.shard, rig.now, &mut rig.out);
@@ -147,18 +147,18 @@ fn ask_for_list(rig: &mut Rig, conn: ConnId, word: &[u8]) {
 #[test]
 fn an_order_without_a_report_closes_its_callers_and_may_be_repeated() {
     let mut rig = Rig::new();
-    rig.shard.delegate_lists();
+    rig.shard.settings.delegates_lists = true;
     let [first, second] = [rig.accept(), rig.accept()];
     rig.send(first, b"cons");
-    let mut order = rig.shard.take_list_order().unwrap();
+    let mut order = rig.out.lists.pop().unwrap();
     order.fail("of this");
     rig.send(second, b"stat");
     rig.tick();
-    assert!(rig.shard.take_list_order().is_none(), "one of a kind at a time");
+    assert!(rig.out.lists.pop().is_none(), "one of a kind at a time");
     order.answer(&mut rig.shard, rig.now, &mut rig.out);
     rig.tick();
     assert_eq!(rig.output(first), b"cons is not executed because of this.\n");
-    assert!(rig.is_closed(first) && !rig.is_closed(second) && rig.shard.take_list_order().is_some());
+    assert!(rig.is_closed(first) && !rig.is_closed(second) && rig.out.lists.pop().is_some());
 }
 
 #[test]

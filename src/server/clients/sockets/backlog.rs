@@ -6,13 +6,12 @@
 
 use std::collections::VecDeque;
 
-use ringkeeper_machines::shard::Effects;
+use ringkeeper_machines::shard::{Effects, Shard};
 use ringkeeper_sys::socket::{limit_unsent, unsent_bytes};
 use ringkeeper_wire::base::{ConnId, Now};
 use socket2::SockRef;
 
 use super::{ClientSockets, SMALL_BYTES, get, reset_on_close};
-use crate::executor::machines::ShardMachine;
 
 /// Limits the checks per tick, because each needs a system call.
 const CHECKS_PER_TICK: usize = 1024;
@@ -46,7 +45,7 @@ impl Backlog {
 impl ClientSockets {
     /// Reports each listed client's progress to the shard. While a client lags, its kernel buffer is
     /// limited, and closing its socket discards that buffer, so that stale replies are not delivered later.
-    pub(crate) fn check_backlogs(&mut self, shard: &mut impl ShardMachine, now: Now, out: &mut Effects) {
+    pub(crate) fn check_backlogs(&mut self, shard: &mut Shard, now: Now, out: &mut Effects) {
         for _ in 0..self.backlogs.len().min(CHECKS_PER_TICK) {
             let Some(id) = self.backlogs.pop_front() else { return };
             let Some(conn) = get(&mut self.conns, id) else { continue };

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ringkeeper_config::Config;
-use ringkeeper_machines::shard::Effects;
+use ringkeeper_machines::shard::{Effects, Shard};
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{ConnId, Instant, Now, Throttle};
@@ -17,7 +17,6 @@ use crate::clients::keyring::Keyring;
 use crate::clients::pacing::Pacing;
 use crate::clients::waiting_room::FairQueue;
 use crate::executor::engine::Engine;
-use crate::executor::machines::ShardMachine;
 
 /// The most time that handshakes get in one turn.
 const TURN_MICROS_MAX: u64 = 10_000;
@@ -90,7 +89,7 @@ impl Handshakes {
     }
 
     /// Whether the operator's settings allow one more handshake.
-    pub(super) fn admit(&self, tls_state: &mut TlsState, shard: &mut impl ShardMachine) -> bool {
+    pub(super) fn admit(&self, tls_state: &mut TlsState, shard: &mut Shard) -> bool {
         let permit = tls_state.permit.insert(self.rules.permits.0.clone());
         let refusal = match self.rules.limit {
             _ if self.rules.drops_early && !shard.serves() => Counter::CnxnClosedWithoutZkServerRunning,
@@ -117,7 +116,7 @@ impl Handshakes {
 
     /// While the queue is overloaded, removes the clients that have left and restarts the idle timers of the rest. If
     /// the overload lasts, a client that has left counts as refused.
-    pub(super) fn on_tick(&mut self, conns: &mut [Option<Conn>], shard: &mut impl ShardMachine, now: Now) {
+    pub(super) fn on_tick(&mut self, conns: &mut [Option<Conn>], shard: &mut Shard, now: Now) {
         self.pacing.on_tick(now.mono);
         if !self.not_started.is_overloaded(now.mono) {
             return;
@@ -182,13 +181,7 @@ impl ClientSockets {
     /// The share is normally one slice. On a busy server it grows to half the time that other work took since the last
     /// call. For example, 8 ms of requests are followed by 4 ms of handshakes. So new clients can still connect under
     /// load.
-    pub(crate) fn run_handshakes(
-        &mut self,
-        shard: &mut impl ShardMachine,
-        engine: &mut Engine,
-        now: Now,
-        out: &mut Effects,
-    ) {
+    pub(crate) fn run_handshakes(&mut self, shard: &mut Shard, engine: &mut Engine, now: Now, out: &mut Effects) {
         if !self.handshakes.has_any() {
             return;
         }

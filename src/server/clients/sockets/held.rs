@@ -8,11 +8,11 @@
 use std::io;
 use std::time::Duration;
 
+use ringkeeper_machines::shard::Shard;
 use ringkeeper_wire::base::{ConnId, Instant, limits};
 
 use super::{ClientSockets, Conn, SMALL_BYTES, get};
 use crate::executor::engine::Timer;
-use crate::executor::machines::ShardMachine;
 
 pub(super) struct DelayedReplies {
     /// Each connection with the end of its wait, the earliest first. Some may have been sent since.
@@ -31,7 +31,7 @@ impl DelayedReplies {
 impl ClientSockets {
     /// Removes from `dirty` (the connections with new output) those whose replies should wait. A delayed connection
     /// that gets more output is sent at once.
-    pub(super) fn delay_replies(&mut self, dirty: &mut Vec<ConnId>, shard: &mut impl ShardMachine, now: Instant) {
+    pub(super) fn delay_replies(&mut self, dirty: &mut Vec<ConnId>, shard: &mut Shard, now: Instant) {
         let has_enough_clients = dirty.len() >= limits::HELD_CLIENTS_MIN
             && dirty.iter().filter(|id| shard.is_half_answered(**id)).count() >= limits::HELD_CLIENTS_MIN;
         if !has_enough_clients {

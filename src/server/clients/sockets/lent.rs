@@ -4,24 +4,17 @@
 use std::io::{ErrorKind, IoSlice};
 use std::net::TcpStream;
 
-use ringkeeper_machines::shard::Effects;
+use ringkeeper_machines::shard::{Effects, Shard};
 use ringkeeper_wire::base::{ConnId, Now};
 use socket2::SockRef;
 
 use super::{ClientSockets, get};
 use crate::executor::engine::Sent;
-use crate::executor::machines::ShardMachine;
 
 impl ClientSockets {
     /// Sends the connection's buffered output and the next part of its lent reply. Reports the progress to the shard,
     /// which owns both.
-    pub(super) fn send_zero_copy(
-        &mut self,
-        id: ConnId,
-        shard: &mut impl ShardMachine,
-        now: Now,
-        out: &mut Effects,
-    ) -> Sent {
+    pub(super) fn send_zero_copy(&mut self, id: ConnId, shard: &mut Shard, now: Now, out: &mut Effects) -> Sent {
         let Some(conn) = get(&mut self.conns, id) else { return Sent::Bytes(0) };
         conn.in_flight = false;
         // The shard may have closed the connection since the send was prepared.

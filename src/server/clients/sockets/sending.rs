@@ -7,13 +7,12 @@
 use std::collections::VecDeque;
 use std::os::fd::AsRawFd;
 
-use ringkeeper_machines::shard::{Effects, SecureNews};
+use ringkeeper_machines::shard::{Effects, SecureNews, Shard};
 use ringkeeper_wire::base::{ConnId, Now, limits};
 use socket2::SockRef;
 
 use super::{ClientSockets, SMALL_BYTES, get};
 use crate::executor::engine::{Engine, Outgoing, Sent};
-use crate::executor::machines::ShardMachine;
 
 /// The fixed cost of one send, which counts against the turn's time budget. The cost per byte is added to it.
 const SEND_NANOS: u64 = 8_000;
@@ -53,7 +52,7 @@ fn has_effects(out: &Effects) -> bool {
 impl ClientSockets {
     /// Carries out the sends, closes and resumes in `out`. If a queue already has connections, new output of that kind
     /// gets no budget, so it joins the end of the queue.
-    pub(crate) fn flush(&mut self, shard: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
+    pub(crate) fn flush(&mut self, shard: &mut Shard, engine: &mut Engine, now: Now, out: &mut Effects) {
         self.release_delayed(&mut out.dirty, now.mono);
         let budget =
             self.send_queues.0.each_ref().map(|queue| if queue.conns.is_empty() { shard.slice_nanos() } else { 0 });
@@ -62,13 +61,7 @@ impl ClientSockets {
 
     /// Sends new short replies and queues all other new output. Then spends one slice on each queue.
     #[inline]
-    pub(crate) fn flush_postponed(
-        &mut self,
-        shard: &mut impl ShardMachine,
-        engine: &mut Engine,
-        now: Now,
-        out: &mut Effects,
-    ) {
+    pub(crate) fn flush_postponed(&mut self, shard: &mut Shard, engine: &mut Engine, now: Now, out: &mut Effects) {
         if has_effects(out) {
             self.carry_out(BudgetNanos::default(), shard, engine, now, out);
         }
@@ -77,7 +70,7 @@ impl ClientSockets {
         }
     }
 
-    fn send_queued(&mut self, shard: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
+    fn send_queued(&mut self, shard: &mut Shard, engine: &mut Engine, now: Now, out: &mut Effects) {
         for queue_index in 0..self.send_queues.0.len() {
             let mut budget = BudgetNanos::default();
             budget[queue_index] = shard.slice_nanos();
@@ -103,7 +96,7 @@ impl ClientSockets {
     fn carry_out(
         &mut self,
         mut budget: BudgetNanos,
-        shard: &mut impl ShardMachine,
+        shard: &mut Shard,
         engine: &mut Engine,
         now: Now,
         out: &mut Effects,
@@ -136,7 +129,7 @@ impl ClientSockets {
     }
 
     /// Prepares as much of a connection's output as is sent at a time, or puts the connection into a queue.
-    fn prepare_send(&mut self, id: ConnId, budget: &mut BudgetNanos, shard: &mut impl ShardMachine) {
+    fn prepare_send(&mut self, id: ConnId, budget: &mut BudgetNanos, shard: &mut Shard) {
         let Some(conn) = get(&mut self.conns, id) else { return };
         conn.is_delayed = false;
         if conn.is_socket_full || conn.in_flight {
@@ -180,7 +173,7 @@ impl ClientSockets {
 
     /// Sends the prepared output. `prepare_send` has taken the output buffers from the shard. The first loop gives all
     /// of them back. Only then are the sends reported, because the shard may react by writing new output.
-    fn send(&mut self, engine: &mut Engine, shard: &mut impl ShardMachine, now: Now, out: &mut Effects) {
+    fn send(&mut self, engine: &mut Engine, shard: &mut Shard, now: Now, out: &mut Effects) {
         let mut outgoing = std::mem::take(&mut self.outgoing);
         engine.send(&mut outgoing);
         let mut tls_updates = Vec::new();

@@ -9,14 +9,13 @@ use std::os::fd::RawFd;
 use std::sync::Arc;
 
 use ringkeeper_auth::tls::{HANDSHAKE, Session, Took};
-use ringkeeper_machines::shard::{Effects, SecureNews};
+use ringkeeper_machines::shard::{Effects, SecureNews, Shard};
 use ringkeeper_wire::base::{ConnId, Now, limits};
 use ringkeeper_wire::codec::frame::FrameEnds;
 
 use super::{ClientSockets, get};
 use crate::clients::accept::TlsMode;
 use crate::executor::engine::{Outgoing, Sent};
-use crate::executor::machines::ShardMachine;
 
 /// The TLS state of one client connection.
 pub(super) struct TlsState {
@@ -170,7 +169,7 @@ impl ClientSockets {
         &mut self,
         id: ConnId,
         bytes: &[u8],
-        shard: &mut impl ShardMachine,
+        shard: &mut Shard,
         now: Now,
         out: &mut Effects,
     ) -> StreamState {
@@ -219,7 +218,7 @@ impl ClientSockets {
     pub(super) fn continue_handshake(
         &mut self,
         id: ConnId,
-        shard: &mut impl ShardMachine,
+        shard: &mut Shard,
         now: Now,
         out: &mut Effects,
     ) -> StreamState {
@@ -242,14 +241,7 @@ impl ClientSockets {
     }
 
     /// Decrypts a client's records, and gives the plaintext to the shard.
-    fn decrypt(
-        &mut self,
-        id: ConnId,
-        records: &[u8],
-        shard: &mut impl ShardMachine,
-        now: Now,
-        out: &mut Effects,
-    ) -> StreamState {
+    fn decrypt(&mut self, id: ConnId, records: &[u8], shard: &mut Shard, now: Now, out: &mut Effects) -> StreamState {
         let Some(conn) = get(&mut self.conns, id) else { return StreamState::Open };
         let Some(tls_state) = &mut conn.tls_state else { return StreamState::Open };
         let Some(session) = &mut tls_state.session else { return StreamState::Open };

@@ -1,7 +1,7 @@
 //! Scripted simulations with full and damaged disks.
 
-use ringkeeper_machines::replica::room::Level;
 use ringkeeper_state::journal::starts_after;
+use ringkeeper_state::room::Level;
 use ringkeeper_wire::base::{Epoch, Zxid};
 
 use super::script::{CLIENT, FOREVER_MS, set};

@@ -13,7 +13,7 @@ use ringkeeper_wire::base::{Instant, Throttle};
 use ringkeeper_wire::marks::mark;
 
 use super::DIRECTORIES;
-use crate::replica::room::Room;
+use ringkeeper_state::room::Room;
 
 /// A shorter wait is normal: a measurement and a deletion take some time.
 const BRIEF_MS: u64 = 1_000;

@@ -8,7 +8,7 @@
 
 use ringkeeper_wire::base::Instant;
 
-use crate::replica::room::{DATA, JOURNAL, Room, RoomOrder};
+use ringkeeper_state::room::{DATA, JOURNAL, Room, RoomOrder};
 
 /// How long an inferred quota is assumed to hold. The operator may have raised it since.
 const QUOTA_VALID_MS: u64 = 600_000;

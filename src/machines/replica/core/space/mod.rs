@@ -44,7 +44,7 @@ use super::LineageState;
 use super::sessions::Sessions;
 use super::storage::{DiskHandler, Storage};
 use crate::replica::Effects;
-use crate::replica::room::{DATA, JOURNAL, Level, Room, RoomNews};
+use ringkeeper_state::room::{DATA, JOURNAL, Level, Room, RoomNews};
 
 /// The journal's queue is limited in bytes and in batches. With a byte limit of at least this size, the batch limit is
 /// always reached first, so the bytes need not be checked.

@@ -15,8 +15,8 @@ use ringkeeper_wire::marks::mark;
 use super::{DIRECTORIES, Outlook};
 use crate::replica::core::snapshots::PurgeStep;
 use crate::replica::core::storage::Storage;
-use crate::replica::room::{DATA, JOURNAL, Level};
 use crate::replica::{Effects, Settings};
+use ringkeeper_state::room::{DATA, JOURNAL, Level};
 
 impl Storage {
     /// Takes the next step, if the last measurement reflects all earlier deletions. `committed` is as in

@@ -7,7 +7,7 @@ use super::estimate_snapshot_bytes;
 use crate::replica::Settings;
 use crate::replica::core::sessions::Sessions;
 use crate::replica::core::storage::{DiskHandler, Storage};
-use crate::replica::room::DATA;
+use ringkeeper_state::room::DATA;
 
 const RESTORE_REQUEST_TTL_MS: u64 = 60_000;
 

@@ -37,16 +37,17 @@ impl Barriers {
     /// ringkeeper, and so which kind of barrier to send.
     pub(crate) fn on_barrier_request(
         &mut self,
-        submit: &Submit,
+        shard: ShardId,
+        xid: Xid,
         role: &mut Role,
         requests: &mut Requests,
         cx: &mut Context<'_>,
     ) {
-        self.newest_xids.insert(submit.origin.shard, submit.xid);
+        self.newest_xids.insert(shard, xid);
         match role {
-            Role::Leading(leader) if leader.is_established() => confirm(submit.origin, submit.xid, leader, cx),
+            Role::Leading(leader) if leader.is_established() => confirm(Origin::barrier(shard), xid, leader, cx),
             Role::Following(following) if following.has_lease => {
-                self.forward(submit.origin, submit.xid, following, requests, cx)
+                self.forward(Origin::barrier(shard), xid, following, requests, cx)
             }
             _ => {} // `confirm_again` or `forward_again` submits it later.
         }

@@ -25,12 +25,17 @@ impl Member {
     /// connections are queued with them, to keep their order.
     pub(in super::super) fn route_mail(&mut self, mail: ToReplica, cx: &mut Context<'_>) {
         match mail {
-            ToReplica::Submit(_) | ToReplica::Connect(_) | ToReplica::Gone { .. }
+            ToReplica::Submit(_) | ToReplica::Barrier { .. } | ToReplica::Connect(_) | ToReplica::Gone { .. }
                 if self.must_queue_requests(cx.now.mono) =>
             {
                 self.enqueue(Queued::Mail(mail), cx)
             }
             ToReplica::Submit(submit) => self.on_submit(submit, cx),
+            // The shard closes the connections that wait.
+            ToReplica::Barrier { .. } if cx.core.storage.failed || self.clients.service() == Service::Nobody => {}
+            ToReplica::Barrier { shard, xid } => {
+                self.clients.barriers.on_barrier_request(shard, xid, &mut self.role, &mut self.clients.requests, cx)
+            }
             ToReplica::Connect(connect) => self.on_connect(connect, cx),
             ToReplica::Gone { origin, session } => {
                 self.clients.requests.push(Request::Closed(origin), State::Done);

@@ -105,12 +105,12 @@ impl DataState {
         let storage = &mut cx.core.storage;
         if !storage.lineage.matches_disk() {
             // The data is being replaced or reloaded, or a replacement was abandoned.
-            storage.reload_if_disk_differs(cx.out);
+            storage.reload_if_disk_differs(&cx.core.settings, cx.out);
             return None;
         }
         if ensemble.voting.has_digest_mismatch() {
             // The tree is damaged, or contains a disputed transaction that was not logged.
-            storage.request_reload(Reload::All, cx.out);
+            storage.request_reload(Reload::All, &cx.core.settings, cx.out);
             return None;
         }
         if storage.snapshots.space.is_too_full_for_role() {
@@ -134,7 +134,7 @@ impl DataState {
                 "truncating the transactions of an unfinished synchronization"
             );
             let end_of_current = Zxid(current.next().begin().0 - 1);
-            storage.request_reload(Reload::Below(end_of_current), cx.out);
+            storage.request_reload(Reload::Below(end_of_current), &cx.core.settings, cx.out);
             return None;
         }
         Some(last)

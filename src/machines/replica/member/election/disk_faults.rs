@@ -13,7 +13,7 @@ use crate::replica::core::{Core, SpacePolicy, SpaceWait};
 use crate::replica::member::Member;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::{Role, RoleExit};
-use crate::replica::room::RoomNews;
+use ringkeeper_state::room::RoomNews;
 
 pub(crate) const DISK_FULL: &str = "the server's disk is full";
 

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::replica::{CatchUp, Effects, ReadEffect, StretchEffect, StretchNews, StretchOrder};
 use bytes::Bytes;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
@@ -22,7 +23,6 @@ use crate::replica::member::election::stalls::STALL_MS;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Master;
 use crate::replica::recovery::put_committed;
-use crate::replica::{CatchUp, Effects, StretchEffect, StretchNews, StretchOrder};
 
 /// A learner normally gets a snapshot if the stretch would be large compared with the tree (`snapshotSizeFactor`). But
 /// a snapshot makes a ringkeeper learner disconnect its waiting clients and replace its files. So for such a learner, a
@@ -254,7 +254,7 @@ impl LearnerSync {
             bytes_max,
             "searching the journal for a learner's missing transactions"
         );
-        cx.out.stretches.push(StretchEffect::Read(order));
+        cx.out.reads.push(ReadEffect::Stretch(StretchEffect::Read(order)));
         learners.await_stretch(link, first.to_bytes());
         self.send_committed(link, Vec::new(), through, learners, cx);
         Some(self.committed_log.last())
@@ -263,7 +263,7 @@ impl LearnerSync {
     /// The learner has taken the last chunk of its stretch: asks for the next one.
     pub(crate) fn read_next_chunk(&mut self, link: LinkId, out: &mut Effects) {
         self.reading_ms.get_or_insert(0);
-        out.stretches.push(StretchEffect::ReadOn { link });
+        out.reads.push(ReadEffect::Stretch(StretchEffect::ReadOn { link }));
     }
 
     /// Handles a result from the reader of a stretch. Returns the learner's link if it needs a snapshot instead.
@@ -322,7 +322,7 @@ impl LearnerSync {
         cx: &mut Context<'_>,
     ) -> Option<LinkId> {
         if self.awaiting_first_read.contains(&link) {
-            cx.out.stretches.push(StretchEffect::Forget { link });
+            cx.out.reads.push(ReadEffect::Stretch(StretchEffect::Forget { link }));
             return self.on_stretch(StretchNews::Refused { link, why: why.into() }, learners, cx);
         }
         cx.steps.master(|out| learners.drop_link(link, why, out));
@@ -332,7 +332,7 @@ impl LearnerSync {
     /// This link needs nothing more from the journal.
     pub(crate) fn forget_journal_read(&mut self, link: LinkId, out: &mut Effects) {
         if self.journal_reads.remove(&link).is_some() {
-            out.stretches.push(StretchEffect::Forget { link });
+            out.reads.push(ReadEffect::Stretch(StretchEffect::Forget { link }));
         }
     }
 

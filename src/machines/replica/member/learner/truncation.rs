@@ -27,7 +27,7 @@ impl FollowHandler<'_> {
         let is_undone_in_memory = core.return_to(to, cx.out);
         if !is_undone_in_memory {
             // The proposals were loaded from disk when the process started, so they have no undo record.
-            return core.storage.request_reload(Reload::Through(to), cx.out);
+            return core.storage.request_reload(Reload::Through(to), &core.settings, cx.out);
         }
         // Answers wait in `core.release_queue` under the zxid that must commit first. Drop those above `to`, with one
         // exception. After an epoch without writes, `committed` is that epoch's start, such as 0x500000000, while `to`

@@ -25,7 +25,7 @@ struct End {
 
 impl EpochEnds {
     /// Adds that `epoch` follows the zxid `last`. Changes nothing if `last` is not from an earlier epoch.
-    pub(crate) fn with(mut self, last: Zxid, epoch: Epoch, tag: u16) -> EpochEnds {
+    pub fn with(mut self, last: Zxid, epoch: Epoch, tag: u16) -> EpochEnds {
         let (newest, is_earlier) = (self.0[ENDS_MAX - 1], Epoch::of(last) < epoch);
         if let Some(next) = u32::try_from(epoch.0).ok().filter(|next| is_earlier && *next > newest.next) {
             // Elections without a write between them share one entry.
@@ -40,7 +40,7 @@ impl EpochEnds {
 
     /// Whether this lineage lacks the transaction `zxid` of the lineage `other`. If so, returns a zxid of `other` after
     /// which the transactions are missing.
-    pub(crate) fn lacks(&self, zxid: Zxid, other: &EpochEnds) -> Option<Zxid> {
+    pub fn lacks(&self, zxid: Zxid, other: &EpochEnds) -> Option<Zxid> {
         let before_its_epoch =
             |ends: &EpochEnds| ends.0.into_iter().find(|end| end.next > 0 && zxid.epoch() == i64::from(end.next));
         let skipping = self.0.into_iter().find(|end| end.last < zxid && zxid.epoch() < i64::from(end.next));
