@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The control thread runs the surveys for HTTP requests, and for four-letter words that return long lists
-//! (`shard/lists.rs`).
+//! (`shard/reports/lists.rs`).
 //!
 //! The shard and the replica both use this module, but it depends on neither. It does no I/O and counts nothing.
 //! Replies, JSON (`fields.rs`) and the Prometheus page (`prometheus.rs`) are formatted from a

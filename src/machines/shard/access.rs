@@ -9,10 +9,10 @@ use ringkeeper_state::access::{AccessMode, AccessRules, Action, Enforcer, Port, 
 use ringkeeper_state::mail::metrics::{Extra, Metrics};
 use ringkeeper_wire::base::{ConnId, Id, Instant, Throttle};
 
-use super::conn::Conn;
+use super::clients::conn::Conn;
 use super::{Settings, Shard};
 
-pub(super) struct Access {
+pub(crate) struct Access {
     /// Checks requests against the rules, and records the refusals. `None` if there is no access or candidate file.
     pub enforcer: Option<Arc<Enforcer>>,
     /// The connections whose requests wait for a late login, each with the end of its wait.
@@ -35,19 +35,19 @@ impl Default for Access {
 }
 
 #[inline]
-pub(super) fn requester<'a>(ids: &'a [Id], peer: &SocketAddr) -> Requester<'a> {
+pub(crate) fn requester<'a>(ids: &'a [Id], peer: &SocketAddr) -> Requester<'a> {
     Requester { ids, address: peer.ip() }
 }
 
 impl Access {
     /// Whether the client may get an event of `path`.
     #[inline]
-    pub(super) fn allows_event(&self, c: &Conn, path: &str) -> bool {
+    pub(crate) fn allows_event(&self, c: &Conn, path: &str) -> bool {
         self.enforcer.as_ref().is_none_or(|it| it.allows(&requester(&c.ids, &c.peer), Action::Read, path.as_bytes()))
     }
 
     /// As [`Access::allows_event`], without recording a refusal.
-    pub(super) fn would_allow_event(&self, c: &Conn, path: &str) -> bool {
+    pub(crate) fn would_allow_event(&self, c: &Conn, path: &str) -> bool {
         self.enforcer
             .as_ref()
             .is_none_or(|it| it.would_allow(&requester(&c.ids, &c.peer), Action::Read, path.as_bytes()))
@@ -55,21 +55,21 @@ impl Access {
 
     /// Whether the client has the login that `enforce.auth.schemes` demands for a request.
     #[inline(always)]
-    pub(super) fn check_required_login(&self, settings: &Settings, c: &Conn) -> bool {
+    pub(crate) fn check_required_login(&self, settings: &Settings, c: &Conn) -> bool {
         settings.enforced_schemes.is_empty()
             || self.has_login(settings, c, |it, who, enforced| it.admits(Port::Client, who, enforced))
     }
 
     /// As [`Access::check_required_login`], without recording a refusal.
     #[inline(always)]
-    pub(super) fn would_accept_login(&self, settings: &Settings, c: &Conn) -> bool {
+    pub(crate) fn would_accept_login(&self, settings: &Settings, c: &Conn) -> bool {
         settings.enforced_schemes.is_empty() || self.has_login(settings, c, Enforcer::would_admit)
     }
 
     /// Whether the client really has the required login. Unlike [`Access::check_required_login`], this makes no
     /// exception for report mode and records nothing.
     #[inline(always)]
-    pub(super) fn has_checked_login(&self, settings: &Settings, c: &Conn) -> bool {
+    pub(crate) fn has_checked_login(&self, settings: &Settings, c: &Conn) -> bool {
         settings.enforced_schemes.is_empty() || self.has_login(settings, c, Enforcer::has_checked_login)
     }
 
@@ -91,7 +91,7 @@ impl Access {
 
     /// Counts and logs the refusals of the present rules since the last call. The log does not name their paths,
     /// because its readers may not be allowed to see them.
-    pub(super) fn log_refusals(&mut self, metrics: &mut Metrics, now: Instant) {
+    pub(crate) fn log_refusals(&mut self, metrics: &mut Metrics, now: Instant) {
         let Some(enforcer) = &self.enforcer else { return };
         let Some((count, Refusal { identity, address, subtree, permission, .. })) =
             enforcer.present.as_ref().and_then(|it| it.take_recent())

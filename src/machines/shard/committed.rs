@@ -4,9 +4,9 @@ use ringkeeper_state::listings::Listings;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Zxid;
 
-use super::announced::OfferedFlags;
+use super::reads::announced::OfferedFlags;
 
-pub(super) struct Committed {
+pub(crate) struct Committed {
     /// The znodes as of `applied`. Never contains an uncommitted change.
     pub tree: Tree,
     /// The last committed zxid that this shard has applied. Every reply header contains it (parity X-04).
@@ -20,7 +20,7 @@ pub(super) struct Committed {
 }
 
 impl Committed {
-    pub(super) fn new(tree: Tree, applied: Zxid, listing_bytes_max: usize) -> Committed {
+    pub(crate) fn new(tree: Tree, applied: Zxid, listing_bytes_max: usize) -> Committed {
         let listings = Listings::new(tree.rules().secret, listing_bytes_max);
         Committed { tree, applied, listings, retired_trees: Vec::new(), flags: OfferedFlags::default() }
     }

@@ -24,7 +24,7 @@
 use ringkeeper_state::mail::{AnswerKind, ReplicaReport, Service, SurveyKind, ToShard};
 use ringkeeper_wire::base::{ConnId, SessionId, assert_grid};
 
-use super::conn::Phase;
+use super::clients::conn::Phase;
 use super::tests::rig::*;
 use crate::admin::Survey;
 

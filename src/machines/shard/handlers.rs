@@ -3,16 +3,16 @@
 //! A handler can call only the handlers that its methods here construct. So no handler can re-enter the input loop and
 //! start a connection's next request.
 
-use super::changes::EventBuffers;
 use super::clients::Clients;
+use super::clients::liveness::Liveness;
 use super::committed::Committed;
-use super::counters::Counters;
-use super::handshake::HandshakeGate;
-use super::liveness::Liveness;
+use super::logins::handshake::HandshakeGate;
+use super::reports::counters::Counters;
+use super::writes::changes::EventBuffers;
 use super::{Settings, Shard};
 
 /// Completes replies (`replies.rs`).
-pub(super) struct ReplyHandler<'a> {
+pub(crate) struct ReplyHandler<'a> {
     pub committed: &'a Committed,
     pub clients: &'a mut Clients,
     pub counters: &'a mut Counters,
@@ -20,7 +20,7 @@ pub(super) struct ReplyHandler<'a> {
 
 /// Serves the requests that do not need the replica (`serve.rs`), and enforces the client memory limit. `committed` is
 /// mutable because reads may fill the cache of child names.
-pub(super) struct ReadHandler<'a> {
+pub(crate) struct ReadHandler<'a> {
     pub settings: &'a Settings,
     pub committed: &'a mut Committed,
     pub clients: &'a mut Clients,
@@ -31,26 +31,26 @@ impl ReadHandler<'_> {
     /// Copies the handler for a rare call from an inlined method. Passing `self` would force the handler onto the stack
     /// in the common case too.
     #[inline(always)]
-    pub(super) fn reborrow(&mut self) -> ReadHandler<'_> {
+    pub(crate) fn reborrow(&mut self) -> ReadHandler<'_> {
         let ReadHandler { settings, committed, clients, counters } = self;
         ReadHandler { settings, committed, clients, counters }
     }
 
     #[inline(always)]
-    pub(super) fn replies(&mut self) -> ReplyHandler<'_> {
+    pub(crate) fn replies(&mut self) -> ReplyHandler<'_> {
         let ReadHandler { committed, clients, counters, .. } = self;
         ReplyHandler { committed, clients, counters }
     }
 
     #[inline(always)]
-    pub(super) fn words(&mut self) -> WordHandler<'_> {
+    pub(crate) fn words(&mut self) -> WordHandler<'_> {
         let ReadHandler { settings, committed, clients, counters, .. } = self;
         WordHandler { settings, committed, clients, counters }
     }
 }
 
 /// Answers four-letter words (`words.rs`).
-pub(super) struct WordHandler<'a> {
+pub(crate) struct WordHandler<'a> {
     pub settings: &'a Settings,
     pub committed: &'a Committed,
     pub clients: &'a mut Clients,
@@ -58,7 +58,7 @@ pub(super) struct WordHandler<'a> {
 }
 
 /// Adds identities to a connection (`auth.rs`, `sasl.rs`).
-pub(super) struct LoginHandler<'a> {
+pub(crate) struct LoginHandler<'a> {
     pub settings: &'a Settings,
     pub committed: &'a Committed,
     pub clients: &'a mut Clients,
@@ -67,14 +67,14 @@ pub(super) struct LoginHandler<'a> {
 
 impl LoginHandler<'_> {
     #[inline(always)]
-    pub(super) fn replies(&mut self) -> ReplyHandler<'_> {
+    pub(crate) fn replies(&mut self) -> ReplyHandler<'_> {
         let LoginHandler { committed, clients, counters, .. } = self;
         ReplyHandler { committed, clients, counters }
     }
 }
 
 /// Opens sessions (`handshake.rs`).
-pub(super) struct HandshakeHandler<'a> {
+pub(crate) struct HandshakeHandler<'a> {
     pub settings: &'a Settings,
     pub committed: &'a Committed,
     pub clients: &'a mut Clients,
@@ -85,14 +85,14 @@ pub(super) struct HandshakeHandler<'a> {
 
 impl HandshakeHandler<'_> {
     #[inline(always)]
-    pub(super) fn words(&mut self) -> WordHandler<'_> {
+    pub(crate) fn words(&mut self) -> WordHandler<'_> {
         let HandshakeHandler { settings, committed, clients, counters, .. } = self;
         WordHandler { settings, committed, clients, counters }
     }
 }
 
 /// Applies committed changes (`changes.rs`).
-pub(super) struct ChangeHandler<'a> {
+pub(crate) struct ChangeHandler<'a> {
     pub settings: &'a Settings,
     pub committed: &'a mut Committed,
     pub clients: &'a mut Clients,
@@ -104,13 +104,13 @@ pub(super) struct ChangeHandler<'a> {
 impl ChangeHandler<'_> {
     /// As [`ReadHandler::reborrow`].
     #[inline(always)]
-    pub(super) fn reborrow(&mut self) -> ChangeHandler<'_> {
+    pub(crate) fn reborrow(&mut self) -> ChangeHandler<'_> {
         let ChangeHandler { settings, committed, clients, counters, events, liveness } = self;
         ChangeHandler { settings, committed, clients, counters, events, liveness }
     }
 
     #[inline(always)]
-    pub(super) fn reads(&mut self) -> ReadHandler<'_> {
+    pub(crate) fn reads(&mut self) -> ReadHandler<'_> {
         let ChangeHandler { settings, committed, clients, counters, .. } = self;
         ReadHandler { settings, committed, clients, counters }
     }
@@ -118,37 +118,37 @@ impl ChangeHandler<'_> {
 
 impl Shard {
     #[inline(always)]
-    pub(super) fn replies(&mut self) -> ReplyHandler<'_> {
+    pub(crate) fn replies(&mut self) -> ReplyHandler<'_> {
         let Shard { committed, clients, counters, .. } = self;
         ReplyHandler { committed, clients, counters }
     }
 
     #[inline(always)]
-    pub(super) fn reads(&mut self) -> ReadHandler<'_> {
+    pub(crate) fn reads(&mut self) -> ReadHandler<'_> {
         let Shard { settings, committed, clients, counters, .. } = self;
         ReadHandler { settings, committed, clients, counters }
     }
 
     #[inline(always)]
-    pub(super) fn words(&mut self) -> WordHandler<'_> {
+    pub(crate) fn words(&mut self) -> WordHandler<'_> {
         let Shard { settings, committed, clients, counters, .. } = self;
         WordHandler { settings, committed, clients, counters }
     }
 
     #[inline(always)]
-    pub(super) fn logins(&mut self) -> LoginHandler<'_> {
+    pub(crate) fn logins(&mut self) -> LoginHandler<'_> {
         let Shard { settings, committed, clients, counters, .. } = self;
         LoginHandler { settings, committed, clients, counters }
     }
 
     #[inline(always)]
-    pub(super) fn handshakes(&mut self) -> HandshakeHandler<'_> {
+    pub(crate) fn handshakes(&mut self) -> HandshakeHandler<'_> {
         let Shard { settings, committed, clients, counters, gate, liveness, .. } = self;
         HandshakeHandler { settings, committed, clients, counters, gate, liveness }
     }
 
     #[inline(always)]
-    pub(super) fn changes(&mut self) -> ChangeHandler<'_> {
+    pub(crate) fn changes(&mut self) -> ChangeHandler<'_> {
         let Shard { settings, committed, clients, counters, events, liveness, .. } = self;
         ChangeHandler { settings, committed, clients, counters, events, liveness }
     }

@@ -11,14 +11,14 @@ use ringkeeper_wire::codec::request::{PlainRead, RequestHeader, first_path, is_o
 use ringkeeper_wire::codec::{Reader, frame};
 use ringkeeper_wire::marks::mark;
 
+use super::clients::conn::Phase;
+use super::clients::liveness::needs_lease_check;
+use super::clients::queue::{Pending, Submitted, WriteForm};
 use super::committed::Committed;
-use super::conn::Phase;
-use super::keeper_writes::encode_and_remember;
-use super::late_login::LateLogin;
-use super::liveness::needs_lease_check;
-use super::queue::{Pending, Submitted, WriteForm};
-use super::rejection::Rejection;
-use super::{Effects, Shard, budget};
+use super::logins::late_login::LateLogin;
+use super::writes::keeper_writes::encode_and_remember;
+use super::writes::rejection::Rejection;
+use super::{Effects, Shard, limits::budget};
 
 /// The size of one allocation for the bodies of submitted requests.
 const ARENA_BYTES: usize = 64 * 1024;
@@ -29,13 +29,13 @@ const PREFETCH_BYTES_MIN: usize = 256;
 /// An incomplete request touches the session once this many of its bytes have arrived.
 const LONG_REQUEST_BYTES: usize = 1024;
 
-pub(super) fn keeper_write(code: i32) -> Option<Extension> {
+pub(crate) fn keeper_write(code: i32) -> Option<Extension> {
     Extension::from_i32(code).filter(|extension| extension.is_write())
 }
 
 impl Shard {
     /// Serves as much of `bytes` as possible in one pass. Returns how many bytes were used.
-    pub(super) fn consume(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
+    pub(crate) fn consume(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
         // `has_extras` marks rare states, such as an oversized request or linearizable reads. A linearizable read waits
         // until a `sync` has confirmed that this server is up to date. Only the requests before that read are taken,
         // and `on_input_consumed` starts the wait.
@@ -73,7 +73,7 @@ impl Shard {
 
     /// Loads the znodes of the first reads into the CPU cache, if the client has pipelined many requests.
     #[inline(always)]
-    pub(super) fn prefetch(&self, bytes: &[u8]) {
+    pub(crate) fn prefetch(&self, bytes: &[u8]) {
         if bytes.len() >= PREFETCH_BYTES_MIN {
             self.prefetch_pipeline(bytes);
         }
@@ -162,7 +162,7 @@ impl Shard {
     }
 
     /// Resumes stalled connections, oldest first, while the shard has capacity for more requests.
-    pub(super) fn release_stalled(&mut self, now: Now, out: &mut Effects) {
+    pub(crate) fn release_stalled(&mut self, now: Now, out: &mut Effects) {
         for _ in 0..self.clients.stalled.len() {
             if !self.clients.outstanding.has_capacity() {
                 return;
@@ -255,7 +255,7 @@ impl Shard {
 
     /// Queues a request that this shard answers itself, behind those before it.
     #[inline]
-    pub(super) fn enqueue_local(&mut self, conn: ConnId, op: Option<OpCode>, payload: &[u8], now: Now) {
+    pub(crate) fn enqueue_local(&mut self, conn: ConnId, op: Option<OpCode>, payload: &[u8], now: Now) {
         let cost = self.cost(op, payload);
         self.clients.outstanding.add(payload.len());
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
@@ -289,7 +289,7 @@ impl Shard {
     /// Sends a request to the replica, and queues a placeholder for its reply. A `form` other than `Plain` has
     /// ClickHouse Keeper's operations. If the access rules have changed such a multi, `rewritten` is sent in its place.
     #[inline(always)]
-    pub(super) fn send_to_replica(
+    pub(crate) fn send_to_replica(
         &mut self,
         conn: ConnId,
         (xid, op, form): (Xid, OpCode, WriteForm),

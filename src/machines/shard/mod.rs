@@ -5,19 +5,14 @@
 //! resulting [`Effects`].
 //!
 //! ```text
-//!   bytes -> input.rs  (frames)                    -> handshake.rs, words.rs, auth.rs, sasl.rs
-//!                                                  -> serve.rs (reads, watches: answered here)
-//!                                                  -> burst.rs (the same for plain reads, many at a time)
-//!                                                  -> large_reads.rs, lending.rs (many children, long values)
-//!                                                  -> wider_reads.rs, pages.rs (multiRead, and lists beyond ZooKeeper's)
-//!                                                     reading.rs, later_events.rs, long_reply.rs (their slices)
-//!                                                  -> oversized.rs (requests above jute.maxbuffer)
-//!                                                  -> Submit   (writes, sync: to the replica)
-//!   mail  -> commit.rs (changes.rs, then the answer, then the requests that waited behind the answer)
-//!                       deferred_events.rs (the events of a large commit)
-//! ```
+//!   bytes -> input.rs (frames) -> logins/    the handshake, and identities
+//!                              -> reads/     reads and watches: answered here
+//!                              -> reports/   four-letter words
+//!                              -> writes/    checked here, and sent to the replica as a `Submit`
+//!   mail  -> writes/commit.rs (the changes, then the answer, then the requests that waited behind the answer)
 //!
-//! `read_ahead.rs` and `undelivered.rs` deal with clients that take their replies slowly.
+//!   clients/  the connections and their queues      limits/  what clients may take
+//! ```
 //!
 //! `handlers.rs` shows which parts of the shard each kind of work may touch.
 //!
@@ -28,59 +23,17 @@
 //! A shard does not know whether the replica runs on the same core.
 
 mod access;
-mod access_writes;
-mod admission;
-mod allowance;
-mod announced;
-mod auth;
-mod barrier;
-mod budget;
-mod burst;
-mod changes;
 mod clients;
-mod commit;
 mod committed;
-mod conn;
-mod console;
-mod counters;
-mod deferred_events;
-mod failed_logins;
 mod handlers;
-mod handshake;
 mod input;
-mod keeper_writes;
-mod large_reads;
-mod late_login;
-mod later_events;
-mod lending;
-mod lists;
-mod liveness;
-mod long_reply;
-mod outstanding;
-mod oversized;
-mod pages;
-mod pool;
-mod queue;
-mod read_ahead;
-mod reading;
-mod refusals;
-mod rejection;
+mod limits;
+mod logins;
+mod reads;
 mod replies;
-mod report;
-mod sampling;
-mod sasl;
-mod serve;
+mod reports;
 mod settings;
-mod shared_bodies;
-mod slices;
-mod slow;
-mod throttle;
-mod tls;
-mod undelivered;
-mod watches;
-mod wider_reads;
-mod word_replies;
-mod words;
+mod writes;
 
 #[cfg(test)]
 mod grid;
@@ -89,35 +42,35 @@ mod tests;
 
 use std::net::SocketAddr;
 
-pub use admission::{Admission, Refusal};
-pub use allowance::Allowance;
-use barrier::Barriers;
 use bytes::BytesMut;
-use changes::EventBuffers;
 use clients::Clients;
+pub use clients::conn::java_address;
+use clients::conn::{Conn, Phase, Replies};
+use clients::liveness::Liveness;
+use clients::queue::Pending;
 use committed::Committed;
-pub use conn::java_address;
-use conn::{Conn, Phase, Replies};
-pub use console::{ChangeInfo, ClientInfo, Samples, WatchInfo};
-use counters::Counters;
-pub use failed_logins::FailedLogins;
-use handshake::HandshakeGate;
-pub use lists::{ListCursor, ListSlice, Lists};
-use liveness::Liveness;
-use oversized::OversizedLog;
-pub use oversized::OversizedRequest;
-pub use pool::Pool;
-use queue::Pending;
+pub use limits::admission::{Admission, Refusal};
+pub use limits::allowance::Allowance;
+use limits::oversized::OversizedLog;
+pub use limits::oversized::OversizedRequest;
+pub use limits::pool::Pool;
+pub use limits::throttle::{ConnectionThrottle, TokenBucket};
+pub use logins::failed_logins::FailedLogins;
+use logins::handshake::HandshakeGate;
+pub use logins::sasl::{Authenticator, Login};
+pub use logins::tls::SecureNews;
+use reads::barrier::Barriers;
+pub use reports::console::{ChangeInfo, ClientInfo, Samples, WatchInfo};
+use reports::counters::Counters;
+pub use reports::lists::{ListCursor, ListSlice, Lists};
+pub use reports::words::ListOrder;
 use ringkeeper_auth::sasl::TicketOrder;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Audited, Service, ToReplica, ToShard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{ConnId, Instant, Now, SplitMix64, Zxid};
-pub use sasl::{Authenticator, Login};
 pub use settings::Settings;
-pub use throttle::{ConnectionThrottle, TokenBucket};
-pub use tls::SecureNews;
-pub use words::ListOrder;
+use writes::changes::EventBuffers;
 
 /// The state of one core that serves clients: its connections, their watches, and a read-only copy of the tree.
 ///

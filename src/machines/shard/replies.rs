@@ -7,18 +7,18 @@ use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply;
 
-use super::conn::Replies;
-use super::counters::ReplyStats;
+use super::clients::conn::Replies;
+use super::clients::queue::Pending;
 use super::handlers::ReplyHandler;
-use super::queue::Pending;
-use super::rejection::Rejection;
-use super::serve::RequestMeta;
-use super::{Effects, budget, schedule_send};
+use super::reads::serve::RequestMeta;
+use super::reports::counters::ReplyStats;
+use super::writes::rejection::Rejection;
+use super::{Effects, limits::budget, schedule_send};
 
 impl ReplyHandler<'_> {
     /// Answers with an error, after all earlier requests of the connection have been answered.
     #[cold]
-    pub(super) fn refuse(&mut self, conn: ConnId, xid: Xid, rejection: impl Into<Rejection>, out: &mut Effects) {
+    pub(crate) fn refuse(&mut self, conn: ConnId, xid: Xid, rejection: impl Into<Rejection>, out: &mut Effects) {
         let (Some(c), rejection) = (self.clients.conns.get_mut(conn), rejection.into()) else { return };
         if c.queue.is_empty() {
             self.answer_error(conn, xid, rejection, out);
@@ -31,12 +31,12 @@ impl ReplyHandler<'_> {
 
     /// Writes the error at once. No earlier request of the connection may be unanswered.
     #[cold]
-    pub(super) fn answer_error(&mut self, conn: ConnId, xid: Xid, rejection: Rejection, out: &mut Effects) {
+    pub(crate) fn answer_error(&mut self, conn: ConnId, xid: Xid, rejection: Rejection, out: &mut Effects) {
         self.answer_error_at(conn, (xid, self.committed.applied), rejection, out);
     }
 
     /// As [`ReplyHandler::answer_error`], with this zxid in the reply.
-    pub(super) fn answer_error_at(
+    pub(crate) fn answer_error_at(
         &mut self,
         conn: ConnId,
         (xid, zxid): (Xid, Zxid),
@@ -51,7 +51,7 @@ impl ReplyHandler<'_> {
     }
 
     /// A reply that does not wait in the queue. Its zxid is 0, which clients ignore (parity X-05).
-    pub(super) fn answer_now(&mut self, conn: ConnId, xid: Xid, error: Option<ErrorCode>, out: &mut Effects) {
+    pub(crate) fn answer_now(&mut self, conn: ConnId, xid: Xid, error: Option<ErrorCode>, out: &mut Effects) {
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         reply::reply(&mut c.output, xid, Zxid::ZERO, error, |_| {});
         c.stats.sent += 1;
@@ -61,7 +61,7 @@ impl ReplyHandler<'_> {
 
     /// Charges a reply of `bytes` to the turn's budget, and then calls [`ReplyHandler::record_reply`].
     #[inline(always)]
-    pub(super) fn charge_and_record(
+    pub(crate) fn charge_and_record(
         &mut self,
         conn: ConnId,
         meta: &RequestMeta,
@@ -76,7 +76,7 @@ impl ReplyHandler<'_> {
 
     /// As [`ReplyHandler::record_replies`], for one reply of `bytes`.
     #[inline(always)]
-    pub(super) fn record_reply(
+    pub(crate) fn record_reply(
         &mut self,
         conn: ConnId,
         meta: &RequestMeta,
@@ -91,7 +91,7 @@ impl ReplyHandler<'_> {
     /// Adds one or more written replies to the statistics of the shard and the connection, and has them sent. The
     /// caller charges the budget.
     #[inline(always)]
-    pub(super) fn record_replies(&mut self, conn: ConnId, reply_stats: &ReplyStats, now: Now, out: &mut Effects) {
+    pub(crate) fn record_replies(&mut self, conn: ConnId, reply_stats: &ReplyStats, now: Now, out: &mut Effects) {
         self.counters.count_for_shard(reply_stats, now);
         if reply_stats.last.op != OpCode::Ping && !reply_stats.last.op.goes_to_replica() {
             self.sample(RequestKind::Read, conn, reply_stats);
@@ -102,7 +102,7 @@ impl ReplyHandler<'_> {
     /// As [`ReplyHandler::charge_and_record`], for an answer from the replica. Similar answers are counted together, so
     /// the caller must call `Counters::flush_write_stats` at the end of the batch.
     #[inline(always)]
-    pub(super) fn charge_and_record_replicated(
+    pub(crate) fn charge_and_record_replicated(
         &mut self,
         conn: ConnId,
         meta: &RequestMeta,

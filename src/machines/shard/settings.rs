@@ -6,9 +6,9 @@ use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_state::words::KeeperFlags;
 use ringkeeper_wire::base::{Id, ShardId, limits};
 
-use super::allowance::Allowance;
-use super::sasl::Login;
-use super::throttle::ConnectionThrottle;
+use super::limits::allowance::Allowance;
+use super::limits::throttle::ConnectionThrottle;
+use super::logins::sasl::Login;
 use super::{FailedLogins, Pool};
 use crate::admin::Whitelist;
 

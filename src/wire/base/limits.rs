@@ -130,7 +130,7 @@ pub const SLOW_REQUESTS: usize = 1000;
 /// How much of the path of a slow request is kept.
 pub const SLOW_PATH_BYTES: usize = 256;
 
-/// One connection's budget in a turn of its shard, in nanoseconds as `shard/budget.rs` estimates them. Its other
+/// One connection's budget in a turn of its shard, in nanoseconds as `shard/limits/budget.rs` estimates them. Its other
 /// requests wait for the next turn.
 pub const VISIT_NANOS: u64 = 500_000;
 

@@ -7,9 +7,9 @@ use ringkeeper_wire::base::{ConnId, Now, Origin, limits};
 
 use crate::admin::Word;
 use crate::shard::clients::Clients;
-use crate::shard::conn::{Conn, Phase};
-use crate::shard::counters::Counters;
-use crate::shard::words::LIST_MS_MAX;
+use crate::shard::clients::conn::{Conn, Phase};
+use crate::shard::reports::counters::Counters;
+use crate::shard::reports::words::LIST_MS_MAX;
 use crate::shard::{Close, Effects, Settings};
 
 impl Clients {

@@ -9,9 +9,9 @@ use ringkeeper_wire::codec::request::RequestHeader;
 
 use crate::shard::Effects;
 use crate::shard::clients::Clients;
-use crate::shard::conn::{Conn, Phase};
-use crate::shard::counters::Counters;
+use crate::shard::clients::conn::{Conn, Phase};
 use crate::shard::input::keeper_write;
+use crate::shard::reports::counters::Counters;
 
 impl Clients {
     /// Whether this request must wait because the shard has too many outstanding requests. At

@@ -3,27 +3,32 @@
 //! This state counts towards `ringkeeper.clientMemoryMb`. `closing.rs` frees it when a connection ends.
 
 mod closing;
+pub(super) mod conn;
 mod flow;
+pub(super) mod liveness;
+pub(super) mod queue;
+pub(super) mod read_ahead;
+pub(super) mod undelivered;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-pub(super) use closing::idle_deadline_ms;
+pub(crate) use closing::idle_deadline_ms;
 use ringkeeper_state::watch::WatchTable;
 use ringkeeper_wire::base::{ConnId, HashSecret, Instant, Origin, ShardId, Throttle, Xid};
 
 use crate::shard::Settings;
 use crate::shard::access::Access;
-use crate::shard::allowance::AllowanceShare;
-use crate::shard::budget::TurnBudget;
-use crate::shard::conn::{Conn, Phase, Slots};
-use crate::shard::deferred_events::DeferredEvents;
-use crate::shard::keeper_writes::KeeperRequests;
-use crate::shard::outstanding::Outstanding;
-use crate::shard::sasl::{Authenticator, Login};
-use crate::shard::shared_bodies::SharedBodies;
-use crate::shard::words::WordRequests;
+use crate::shard::clients::conn::{Conn, Phase, Slots};
+use crate::shard::limits::allowance::AllowanceShare;
+use crate::shard::limits::budget::TurnBudget;
+use crate::shard::limits::outstanding::Outstanding;
+use crate::shard::logins::sasl::{Authenticator, Login};
+use crate::shard::reads::shared_bodies::SharedBodies;
+use crate::shard::reports::words::WordRequests;
+use crate::shard::writes::deferred_events::DeferredEvents;
+use crate::shard::writes::keeper_writes::KeeperRequests;
 
-pub(super) struct Clients {
+pub(crate) struct Clients {
     pub conns: Slots,
     /// The watches, by connection slot. A connection's watches are removed before its slot is reused.
     pub watches: WatchTable,
@@ -68,7 +73,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn new(settings: &Settings, secret: HashSecret) -> Clients {
+    pub(crate) fn new(settings: &Settings, secret: HashSecret) -> Clients {
         Clients {
             conns: Slots::default(),
             watches: WatchTable::new(secret),
@@ -94,12 +99,12 @@ impl Clients {
         }
     }
 
-    pub(super) fn has_certificate(&self, conn: ConnId) -> bool {
+    pub(crate) fn has_certificate(&self, conn: ConnId) -> bool {
         self.conns.get(conn).is_some_and(|c| c.ids.iter().any(|id| &*id.scheme == "x509"))
     }
 
     /// The memory that this shard's clients take, in bytes.
-    pub(super) fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         self.conns.memory()
             + self.outstanding.bytes
             + self.watches.bytes()
@@ -108,14 +113,14 @@ impl Clients {
     }
 
     /// The connection in this slot, if it has a session.
-    pub(super) fn live_conn_in_slot(&self, slot: u32) -> Option<&Conn> {
+    pub(crate) fn live_conn_in_slot(&self, slot: u32) -> Option<&Conn> {
         self.conns.by_slot(slot).filter(|c| c.phase == Phase::Live)
     }
 
     /// The bytes for the driver to send, with 64-bit xids if the client uses them. Empty while the output is withheld
     /// because the session may have expired.
     #[inline]
-    pub(super) fn output(&mut self, conn: ConnId) -> &mut Vec<u8> {
+    pub(crate) fn output(&mut self, conn: ConnId) -> &mut Vec<u8> {
         match self.conns.get_mut(conn) {
             Some(c) if !c.is_withheld => {
                 c.is_send_scheduled = false;
@@ -128,7 +133,7 @@ impl Clients {
         }
     }
 
-    pub(super) fn origin(&self, conn: ConnId) -> Origin {
+    pub(crate) fn origin(&self, conn: ConnId) -> Origin {
         Origin { shard: self.shard, conn }
     }
 }

@@ -1,4 +1,4 @@
-//! The replica's part of linearizable reads. Before such a read, a shard requests a barrier (`shard/barrier.rs`). The
+//! The replica's part of linearizable reads. Before such a read, a shard requests a barrier (`shard/reads/barrier.rs`). The
 //! answer must reach the shard after all transactions that were committed anywhere before the request.
 //!
 //! Under a ringkeeper leader, a barrier is a `sync`, which the leader confirms with a quorum. An Apache leader answers
