@@ -122,7 +122,7 @@ impl ObserverMaster {
             }
             // A request for a lease is noted, and then forwarded like any other REVALIDATE.
             PacketKind::Revalidate => {
-                if let Some(terms) = packet.data.as_deref().and_then(Terms::of_question) {
+                if let Some(terms) = packet.data.as_deref().and_then(Terms::of_request) {
                     self.learners.on_lease_request(link, terms);
                 }
             }

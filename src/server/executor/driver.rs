@@ -17,7 +17,7 @@
 //! reactor would take a dozen. That matters, because each write wakes a member four times.
 //!
 //! A stop has three phases. In `Leaving`, a member hands over its leadership and clients. In `Quiescing`, shards stop
-//! reading, and each reports itself quiet after its last mail. In `Flushed`, the last replies are sent.
+//! reading, and each reports itself drained after its last mail. In `Flushed`, the last replies are sent.
 
 use std::collections::VecDeque;
 use std::io;
@@ -36,7 +36,7 @@ use ringkeeper_wire::base::{ConnId, Instant, Now, ShardId, Zxid, limits};
 use super::calls::MachineCalls;
 use super::engine::{Engine, Interest, Ready, Timer};
 use super::kerberos::Logins;
-use super::mailbox::{Inbox, QUIET_WORK_MAX, Route, push_quiet, send_together, set_attentive, take_waits};
+use super::mailbox::{Inbox, LAZY_WORK_MAX, Route, push_lazy, send_together, set_attentive, take_waits};
 use super::meter::Meter;
 use super::stalls::{self, Stalls};
 use super::stop::{Phase, Stop};
@@ -302,7 +302,7 @@ impl Driver {
     fn turn(&mut self, now: Now, phase: Phase) -> bool {
         let polled = self.poll();
         let quiescing = phase >= Phase::Quiescing;
-        self.saw_all_shards_drained = quiescing && self.stop.all_quiet();
+        self.saw_all_shards_drained = quiescing && self.stop.all_drained();
         let mut did_work = self.open_connections(now, phase);
         let mut read_all = true;
         let is_outgoing_mail_full = self.shard_out.mail.len() >= limits::MAILBOX_MESSAGES;
@@ -591,7 +591,7 @@ impl Driver {
         sent > 0
     }
 
-    /// Moves a stop from `Quiescing` to `Flushed`, once all shards are quiet and their last writes are durable.
+    /// Moves a stop from `Quiescing` to `Flushed`, once all shards are drained and their last writes are durable.
     fn advance_stop(&mut self, phase: Phase) {
         if phase != Phase::Quiescing {
             return;
@@ -602,9 +602,9 @@ impl Driver {
             && shard.to_replica.has_room()
         {
             self.announced_drained = true;
-            self.stop.shard_is_quiet();
+            self.stop.shard_is_drained();
         }
-        // All shards were quiet before this turn took in their mail, so no mail can follow.
+        // All shards were drained before this turn took in their mail, so no mail can follow.
         if let Some(replica) = &self.replica
             && self.saw_all_shards_drained
             && self.replica_backlog.is_empty()
@@ -674,7 +674,7 @@ impl Driver {
         shard_has_input
             || self.replica.as_ref().is_some_and(ReplicaSide::has_news)
             || self.stop.phase() != phase
-            || (phase == Phase::Quiescing && self.stop.all_quiet() && !self.saw_all_shards_drained)
+            || (phase == Phase::Quiescing && self.stop.all_drained() && !self.saw_all_shards_drained)
     }
 }
 
@@ -696,7 +696,7 @@ impl ShardMail {
         match &mut self.routes[usize::from(to.0)] {
             Route::Local => self.local.push(mail),
             Route::Remote(outbox) => match deferrable_change_count(&mail, to) {
-                Some(work) => push_quiet(outbox, mail, work),
+                Some(work) => push_lazy(outbox, mail, work),
                 None => outbox.push(mail),
             },
         }
@@ -730,9 +730,9 @@ impl ShardMail {
 /// shard. `None` for all other mail.
 fn deferrable_change_count(mail: &ToShard, shard: ShardId) -> Option<usize> {
     let ToShard::Batch(entries) = mail else { return None };
-    let is_quiet = entries.len() < QUIET_WORK_MAX
+    let is_lazy = entries.len() < LAZY_WORK_MAX
         && entries.iter().filter_map(|entry| entry.answer.as_ref()).all(|answer| answer.to.shard != shard);
-    is_quiet.then(|| entries.iter().map(|entry| entry.changes.len().max(1)).sum())
+    is_lazy.then(|| entries.iter().map(|entry| entry.changes.len().max(1)).sum())
 }
 
 /// Passes the shards' mail to the replica for at most one turn's time budget. A shorter time would shrink the batches

@@ -14,8 +14,8 @@
 //! [`send_together`] delivers to several receivers atomically. Once one shard has shown a commit to a client, the
 //! commit is in every other shard's mailbox too.
 //!
-//! A quiet message ([`push_quiet`]) is delivered like any other, but its receiver may sleep on. The receiver is woken
-//! only if it is [attentive](set_attentive), or when the quiet messages in its mailbox amount to [`QUIET_WORK_MAX`].
+//! A lazy message ([`push_lazy`]) is delivered like any other, but its receiver may sleep on. The receiver is woken
+//! only if it is [attentive](set_attentive), or when the lazy messages in its mailbox amount to [`LAZY_WORK_MAX`].
 //! This is used for commits that answer none of a shard's clients. A shard with watches is attentive, because any
 //! commit may trigger a watch.
 
@@ -30,7 +30,7 @@ use super::wake::Wake;
 
 /// The number of queued znode changes that wakes a shard. It applies them before its next read, at about half a
 /// microsecond each.
-pub const QUIET_WORK_MAX: usize = 32;
+pub const LAZY_WORK_MAX: usize = 32;
 
 struct Shared<T> {
     state: Mutex<Mail<T>>,
@@ -47,10 +47,10 @@ struct Mail<T> {
     sender_needs_space: bool,
     /// When the receiver was first woken for this queue.
     first_wake_at: Option<Instant>,
-    /// The number of znode changes in the queue's quiet messages.
-    quiet_changes: usize,
-    /// Whether quiet messages wake the receiver too.
-    wakes_on_quiet: bool,
+    /// The number of znode changes in the queue's lazy messages.
+    lazy_changes: usize,
+    /// Whether lazy messages wake the receiver too.
+    wakes_on_lazy: bool,
 }
 
 impl<T> Shared<T> {
@@ -65,12 +65,12 @@ pub struct Outbox<T> {
     shared: Arc<Shared<T>>,
     batch: VecDeque<T>,
     blocked: bool,
-    /// The quiet messages of the batch.
-    quiet: Quiet,
+    /// The lazy messages of the batch.
+    lazy: Lazy,
 }
 
 #[derive(Default)]
-struct Quiet {
+struct Lazy {
     message_count: usize,
     change_count: usize,
 }
@@ -83,7 +83,7 @@ pub struct Inbox<T> {
     /// For the metrics: the number of batches that woke the receiver, and their total wait.
     waits: (u64, Duration),
     /// As in [`Mail`], to be read without the lock.
-    wakes_on_quiet: bool,
+    wakes_on_lazy: bool,
 }
 
 /// A mailbox for at most `capacity` undelivered messages, from the executor of `sender` to that of `receiver`.
@@ -94,16 +94,16 @@ pub fn mailbox<T>(capacity: usize, sender: &Arc<Wake>, receiver: &Arc<Wake>) -> 
             queue: Vec::new(),
             sender_needs_space: false,
             first_wake_at: None,
-            quiet_changes: 0,
-            wakes_on_quiet: true,
+            lazy_changes: 0,
+            wakes_on_lazy: true,
         }),
         queue_length: AtomicUsize::new(0),
         capacity,
         receiver: receiver.clone(),
         sender: sender.clone(),
     });
-    let outbox = Outbox { shared: shared.clone(), batch: VecDeque::new(), blocked: false, quiet: Quiet::default() };
-    (outbox, Inbox { shared, drain_buffer: Vec::new(), waits: Default::default(), wakes_on_quiet: true })
+    let outbox = Outbox { shared: shared.clone(), batch: VecDeque::new(), blocked: false, lazy: Lazy::default() };
+    (outbox, Inbox { shared, drain_buffer: Vec::new(), waits: Default::default(), wakes_on_lazy: true })
 }
 
 impl<T> Outbox<T> {
@@ -118,7 +118,7 @@ impl<T> Outbox<T> {
             self.blocked = false;
             return 0;
         }
-        self.quiet = Quiet::default();
+        self.lazy = Lazy::default();
         let mut state = self.shared.lock();
         let free_slots = self.shared.capacity.saturating_sub(state.queue.len());
         let count = free_slots.min(self.batch.len());
@@ -147,28 +147,28 @@ impl<T> Outbox<T> {
 }
 
 /// As [`Outbox::push`], for a message for which [`send_together`] need not wake the receiver.
-pub fn push_quiet<T>(outbox: &mut Outbox<T>, message: T, change_count: usize) {
+pub fn push_lazy<T>(outbox: &mut Outbox<T>, message: T, change_count: usize) {
     outbox.push(message);
-    outbox.quiet.message_count += 1;
-    outbox.quiet.change_count += change_count;
+    outbox.lazy.message_count += 1;
+    outbox.lazy.change_count += change_count;
 }
 
-/// Sets whether quiet messages wake this receiver. The receiver must look for mail once more before it sleeps.
-pub fn set_attentive<T>(inbox: &mut Inbox<T>, wakes_on_quiet: bool) {
-    if std::mem::replace(&mut inbox.wakes_on_quiet, wakes_on_quiet) != wakes_on_quiet {
-        inbox.shared.lock().wakes_on_quiet = wakes_on_quiet;
+/// Sets whether lazy messages wake this receiver. The receiver must look for mail once more before it sleeps.
+pub fn set_attentive<T>(inbox: &mut Inbox<T>, wakes_on_lazy: bool) {
+    if std::mem::replace(&mut inbox.wakes_on_lazy, wakes_on_lazy) != wakes_on_lazy {
+        inbox.shared.lock().wakes_on_lazy = wakes_on_lazy;
     }
 }
 
 /// Delivers the batches of all outboxes at the same moment. If one of them does not fit, none is delivered, and these
-/// outboxes are blocked. Receivers that got only quiet messages are woken last. Returns the number of messages.
+/// outboxes are blocked. Receivers that got only lazy messages are woken last. Returns the number of messages.
 ///
 /// All mailboxes are locked meanwhile. So when one receiver has its message, the mailboxes of the others show theirs
 /// ([`Inbox::has_mail`]). `tests/components/loom` checks this in every order of threads.
 pub fn send_together<'a, T: 'a>(outboxes: impl Iterator<Item = &'a mut Outbox<T>>) -> usize {
     let mut locked: Vec<_> = outboxes
         .filter(|outbox| !outbox.batch.is_empty())
-        .map(|Outbox { shared, batch, blocked, quiet }| (&**shared, shared.lock(), batch, blocked, quiet))
+        .map(|Outbox { shared, batch, blocked, lazy }| (&**shared, shared.lock(), batch, blocked, lazy))
         .collect();
     let mut fits = true;
     for (shared, state, batch, ..) in &mut locked {
@@ -178,22 +178,22 @@ pub fn send_together<'a, T: 'a>(outboxes: impl Iterator<Item = &'a mut Outbox<T>
     }
     let mut sent = 0;
     let mut to_wake = VecDeque::new();
-    for (shared, state, batch, blocked, quiet) in &mut locked {
+    for (shared, state, batch, blocked, lazy) in &mut locked {
         **blocked = !fits;
         if !fits {
-            // Wake the full receiver, which may be asleep on a queue of quiet messages.
+            // Wake the full receiver, which may be asleep on a queue of lazy messages.
             to_wake.extend(state.sender_needs_space.then_some(*shared));
             continue;
         }
-        let quiet = std::mem::take(*quiet);
-        let is_urgent = quiet.message_count < batch.len();
+        let lazy = std::mem::take(*lazy);
+        let is_urgent = lazy.message_count < batch.len();
         sent += batch.len();
         state.queue.extend(batch.drain(..));
-        state.quiet_changes += quiet.change_count;
+        state.lazy_changes += lazy.change_count;
         shared.queue_length.store(state.queue.len(), Release);
         if is_urgent {
             to_wake.push_front(*shared);
-        } else if state.wakes_on_quiet || state.quiet_changes >= QUIET_WORK_MAX {
+        } else if state.wakes_on_lazy || state.lazy_changes >= LAZY_WORK_MAX {
             to_wake.push_back(*shared);
         } else {
             continue;
@@ -220,7 +220,7 @@ impl<T> Inbox<T> {
             self.shared.queue_length.store(0, Release);
             let (sender_needs_space, first_wake_at) =
                 (std::mem::take(&mut state.sender_needs_space), state.first_wake_at.take());
-            state.quiet_changes = 0;
+            state.lazy_changes = 0;
             drop(state);
             self.waits.0 += u64::from(first_wake_at.is_some());
             self.waits.1 += first_wake_at.map_or(Duration::ZERO, |first_wake_at| first_wake_at.elapsed());
@@ -308,15 +308,15 @@ mod tests {
     }
 
     #[test]
-    fn quiet_messages_are_visible_at_once_and_wake_only_when_they_add_up_or_block_the_sender() {
+    fn lazy_messages_are_visible_at_once_and_wake_only_when_they_add_up_or_block_the_sender() {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
-        for (capacity, without_wake) in [(1000, QUIET_WORK_MAX - 1), (3, 3)] {
+        for (capacity, without_wake) in [(1000, LAZY_WORK_MAX - 1), (3, 3)] {
             let (here, there) = (Wake::new().unwrap(), Wake::new().unwrap());
             let (mut outbox, mut inbox) = mailbox(capacity, &here, &there);
             set_attentive(&mut inbox, false);
             there.prepare_to_sleep();
             for n in 0..=without_wake {
-                push_quiet(&mut outbox, n, 1);
+                push_lazy(&mut outbox, n, 1);
                 send_together([&mut outbox].into_iter());
                 let rings = poll(&mut [PollFd::new(there.bell(), PollFlags::IN)], Some(&Timespec::default())).unwrap();
                 assert_eq!((inbox.has_mail(), rings == 1), (true, n == without_wake), "message {n}");

@@ -98,12 +98,12 @@ impl Stop {
     }
 
     /// A shard has read its last byte and sent its last mail.
-    pub fn shard_is_quiet(&self) {
+    pub fn shard_is_drained(&self) {
         self.active_shards.fetch_sub(1, SeqCst);
         self.wakes.iter().for_each(|wake| wake.wake());
     }
 
-    pub fn all_quiet(&self) -> bool {
+    pub fn all_drained(&self) -> bool {
         self.active_shards.load(SeqCst) == 0
     }
 

@@ -1,5 +1,5 @@
 //! Maintains the tree digest that leader and followers compare (spec: disk formats 5). The digest is the sum of its
-//! parts, one CRC per znode.
+//! summands, one CRC per znode.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,18 @@ use zerocopy::{Immutable, IntoBytes, Unaligned};
 
 use super::znode::{Meta, Znode};
 
-/// The number of parts in one allocation. With chunks, growing never copies existing parts.
+/// The number of summands in one allocation. With chunks, growing never copies existing summands.
 const CHUNK: u32 = 4096;
 
 /// From this size of path plus data, a parent's partial checksum is cached.
 const LARGE_ZNODE_BYTES: usize = 256;
 
-/// The tree's digest, and each slot's part of it, so that removing a znode subtracts its part without hashing it again.
+/// The tree's digest, and each slot's summand, so that removing a znode subtracts its summand without hashing it again.
 #[derive(Default)]
 pub(super) struct Digests {
     sum: i64,
-    /// The part of each slot, in chunks. 0 for a free slot.
-    parts: Vec<Box<[u32]>>,
+    /// The summand of each slot, in chunks. 0 for a free slot.
+    summands: Vec<Box<[u32]>>,
     /// The checksum over path and data of large parents, by slot. Without it, a multi that creates thousands of
     /// children would hash the parent's data thousands of times.
     content_hashers: BTreeMap<u32, Hasher>,
@@ -44,51 +44,51 @@ impl Digests {
         self.sum
     }
 
-    /// The slot's part of the digest. Always 0 in a shard's tree.
+    /// The slot's summand in the digest. Always 0 in a shard's tree.
     #[inline]
-    pub(super) fn part(&self, slot: u32) -> u32 {
-        self.parts.get((slot / CHUNK) as usize).map_or(0, |chunk| chunk[(slot % CHUNK) as usize])
+    pub(super) fn summand(&self, slot: u32) -> u32 {
+        self.summands.get((slot / CHUNK) as usize).map_or(0, |chunk| chunk[(slot % CHUNK) as usize])
     }
 
-    /// Replaces the slot's part, and updates the sum.
+    /// Replaces the slot's summand, and updates the sum.
     #[inline(always)]
-    pub(super) fn put(&mut self, slot: u32, part: u32) {
+    pub(super) fn put(&mut self, slot: u32, summand: u32) {
         let (chunk, at) = ((slot / CHUNK) as usize, (slot % CHUNK) as usize);
-        if self.parts.len() <= chunk {
+        if self.summands.len() <= chunk {
             self.grow(chunk + 1);
         }
-        let old = std::mem::replace(&mut self.parts[chunk][at], part);
-        self.sum = self.sum.wrapping_add(i64::from(part) - i64::from(old));
+        let old = std::mem::replace(&mut self.summands[chunk][at], summand);
+        self.sum = self.sum.wrapping_add(i64::from(summand) - i64::from(old));
     }
 
     #[cold]
     fn grow(&mut self, chunks: usize) {
-        self.parts.resize_with(chunks, || vec![0; CHUNK as usize].into());
+        self.summands.resize_with(chunks, || vec![0; CHUNK as usize].into());
     }
 
-    /// Recomputes the part for a new znode, or a new version of a znode.
+    /// Recomputes the summand for a new znode, or a new version of a znode.
     #[inline(always)]
     pub(super) fn update_znode(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
         if !self.content_hashers.is_empty() {
             self.content_hashers.remove(&slot);
         }
-        let part = part_of(self.empty_hasher.clone(), &mut self.buffer, node, pzxid, cversion);
-        self.put(slot, part);
+        let summand = summand_of(self.empty_hasher.clone(), &mut self.buffer, node, pzxid, cversion);
+        self.put(slot, summand);
     }
 
-    /// Recomputes the part after only pzxid and cversion have changed.
+    /// Recomputes the summand after only pzxid and cversion have changed.
     pub(super) fn update_stat(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
-        let part = if node.content().len() < LARGE_ZNODE_BYTES || !is_in_digest(node) {
-            part_of(self.empty_hasher.clone(), &mut self.buffer, node, pzxid, cversion)
+        let summand = if node.content().len() < LARGE_ZNODE_BYTES || !is_in_digest(node) {
+            summand_of(self.empty_hasher.clone(), &mut self.buffer, node, pzxid, cversion)
         } else {
             let mut hasher = self.content_hashers.entry(slot).or_insert_with(|| hash_content(node)).clone();
             hasher.update(tail(node, pzxid, cversion).as_bytes());
             hasher.finalize()
         };
-        self.put(slot, part);
+        self.put(slot, summand);
     }
 
-    /// Removes the part of a deleted znode.
+    /// Removes the summand of a deleted znode.
     pub(super) fn remove_znode(&mut self, slot: u32) {
         if !self.content_hashers.is_empty() {
             self.content_hashers.remove(&slot);
@@ -98,18 +98,24 @@ impl Digests {
 
     /// Memory taken, in bytes.
     pub(super) fn memory(&self) -> usize {
-        self.parts.iter().map(|chunk| size_of_val(&**chunk)).sum()
+        self.summands.iter().map(|chunk| size_of_val(&**chunk)).sum()
     }
 }
 
-/// A znode's part of the digest. Znodes below /zookeeper do not count. The root's path is hashed as "".
+/// A znode's summand in the digest. Znodes below /zookeeper do not count. The root's path is hashed as "".
 #[inline]
 pub fn of(node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
-    part_of(Hasher::new(), &mut HashBuffer::default(), node, pzxid, cversion)
+    summand_of(Hasher::new(), &mut HashBuffer::default(), node, pzxid, cversion)
 }
 
 #[inline(always)]
-fn part_of(mut hasher: Hasher, HashBuffer(buffer): &mut HashBuffer, node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
+fn summand_of(
+    mut hasher: Hasher,
+    HashBuffer(buffer): &mut HashBuffer,
+    node: &Znode,
+    pzxid: Zxid,
+    cversion: i32,
+) -> u32 {
     if !is_in_digest(node) {
         return 0;
     }

@@ -71,7 +71,7 @@ impl TreeLoader {
         self.node_with_digest(node, pzxid, cversion, digest);
     }
 
-    /// `digest`: the znode's part of the tree's digest.
+    /// `digest`: the znode's summand in the tree's digest.
     pub(crate) fn node_with_digest(&mut self, node: Znode, pzxid: Zxid, cversion: i32, digest: u32) {
         let bytes = node.path_bytes();
         if bytes == b"/" {

@@ -172,10 +172,10 @@ impl Tree {
     }
 
     /// Prefetches two more things that a write to each slot reads: the reference count of the copy-on-write chunk that
-    /// holds the slot, and the znode's part of the tree digest.
+    /// holds the slot, and the znode's summand in the tree digest.
     #[inline]
     fn prefetch_for_change(&self, slots: impl Iterator<Item = u32>) {
-        slots.for_each(|slot| _ = black_box((self.slab.is_shared(slot), self.digests.part(slot))));
+        slots.for_each(|slot| _ = black_box((self.slab.is_shared(slot), self.digests.summand(slot))));
     }
 }
 

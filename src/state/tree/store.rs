@@ -43,7 +43,7 @@ pub struct Tree {
     pub(super) bytes: u64,
     /// An index of the znodes with the largest values.
     pub(super) long_values: LongValues,
-    /// The tree's digest, and each znode's part of it.
+    /// The tree's digest, and each znode's summand.
     pub(super) digests: Digests,
     /// Whether this is a shard's copy. A copy has no digest, quota paths or ACL reference counts.
     pub(super) is_shard_copy: bool,

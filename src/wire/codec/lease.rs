@@ -1,17 +1,17 @@
 //! The packets with which a learner renews its lease (quorum 11).
 //!
-//! The learner's question is a REVALIDATE for session 0. Every leader answers it after processing the learner's earlier
-//! PINGs, which report touches. ringkeeper appends extra fields, the [`Terms`], to both question and answer. Apache
+//! The learner's request is a REVALIDATE for session 0. Every leader answers it after processing the learner's earlier
+//! PINGs, which report touches. ringkeeper appends extra fields, the [`Terms`], to both request and answer. Apache
 //! ZooKeeper ignores them.
 //!
 //! ```text
-//!   question = REVALIDATE data (12 bytes) | age i32 | 2 flags | identity, if any | 5 flags | priority, reached voters
+//!   request = REVALIDATE data (12 bytes) | age i32 | 2 flags | identity, if any | 5 flags | priority, reached voters
 //!   answer   = REVALIDATE data (9 bytes)  | age i32 | 2 flags | identity, if any | 5 flags | ids of expiring sessions
 //! ```
 //!
 //! Each flag is one byte. The first two are `is_mixed` and `is_behind_expiry`. The other five are `logs_moves`,
 //! `has_keeper_writes`, `asks_to_lead`, `awaits_moves` and `takes_back`. `shares_touches` replaces `takes_back` in a
-//! question, and `awaits_moves` in an answer. `evicts` replaces `asks_to_lead` in an answer.
+//! request, and `awaits_moves` in an answer. `evicts` replaces `asks_to_lead` in an answer.
 
 use super::peer::{Packet, PacketKind, Revalidate, Revalidated};
 use super::stamp::{Identity, Stamp};
@@ -25,13 +25,13 @@ pub const DURABLE: PacketKind = PacketKind::Unknown(1006);
 /// The state of the session secret, in both directions (`machines/replica/member/passwords.rs`).
 pub const SECRET_NOTICE: PacketKind = PacketKind::Unknown(1007);
 
-/// The fields that ringkeeper adds to a lease question and to its answer.
+/// The fields that ringkeeper adds to a lease request and to its answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Terms {
-    /// In a question: the age of the learner's last complete report of touches. In an answer: the age of the leader's
+    /// In a request: the age of the learner's last complete report of touches. In an answer: the age of the leader's
     /// last quorum confirmation.
     pub age_ms: u64,
-    /// A member without lease support may be serving clients. In a question, this refers to the learner's own
+    /// A member without lease support may be serving clients. In a request, this refers to the learner's own
     /// observers. In an answer, it refers to the whole ensemble.
     pub is_mixed: bool,
     /// In an answer: the leader has expired sessions, and has not yet sent those commits to this learner. The lease
@@ -41,28 +41,28 @@ pub struct Terms {
     pub identity: Option<Identity>,
     /// In an answer: the leader logs each move of a session, and has a quorum confirm each `sync`.
     pub logs_moves: bool,
-    /// In a question: the learner supports ClickHouse Keeper's additional writes. In an answer: every voter does.
+    /// In a request: the learner supports ClickHouse Keeper's additional writes. In an answer: every voter does.
     pub has_keeper_writes: bool,
-    /// In a question: the operator wants this learner to lead.
+    /// In a request: the operator wants this learner to lead.
     pub asks_to_lead: bool,
     /// In an answer: when the operator ends a session that may hold a lock, the leader lets it expire.
     pub evicts: bool,
-    /// In a question: the learner itself delays a client's handshake until the session's move is committed.
+    /// In a request: the learner itself delays a client's handshake until the session's move is committed.
     pub awaits_moves: bool,
     /// In an answer: a learner may rejoin this epoch without disconnecting its clients.
     pub takes_back: bool,
-    /// In a question: the learner keeps a table of each session's last touch, for use after an election. In an answer:
+    /// In a request: the learner keeps a table of each session's last touch, for use after an election. In an answer:
     /// the leader sends its own table to the voters (`touches.rs`).
     pub shares_touches: bool,
-    /// In a question: how strongly the operator prefers this learner as leader (`ringkeeper.leaderPriority`).
+    /// In a request: how strongly the operator prefers this learner as leader (`ringkeeper.leaderPriority`).
     pub priority: u8,
-    /// In a question with a nonzero priority: how many other voters the learner can reach. The leader ignores the
+    /// In a request with a nonzero priority: how many other voters the learner can reach. The leader ignores the
     /// priority of a learner that reaches fewer voters than the leader does.
     pub reached_voters: u8,
 }
 
 // The lengths of ZooKeeper's own REVALIDATE data, called `usual` below. The length also shows the direction.
-const QUESTION_BYTES: usize = 12;
+const REQUEST_BYTES: usize = 12;
 const ANSWER_BYTES: usize = 9;
 /// The age and two flags come before the ensemble identity ([`Stamp`]). The other flags come after it.
 const HEAD_BYTES: usize = 6;
@@ -71,13 +71,13 @@ const FLAGS: usize = 5;
 /// The position of `shares_touches` among the five flags.
 ///
 /// A sixth flag cannot be added, because readers expect session ids directly after the fifth. So this flag takes a
-/// position that is unused in its direction: that of `takes_back` in a question, and of `awaits_moves` in an answer.
+/// position that is unused in its direction: that of `takes_back` in a request, and of `awaits_moves` in an answer.
 fn shares_touches_index(usual_bytes: usize) -> usize {
-    if usual_bytes == QUESTION_BYTES { 4 } else { 3 }
+    if usual_bytes == REQUEST_BYTES { 4 } else { 3 }
 }
 
 impl Terms {
-    pub fn question(self) -> Packet {
+    pub fn request(self) -> Packet {
         self.append_to(&Revalidate { session: SessionId::NONE, timeout_ms: 0 }.encode())
     }
 
@@ -106,19 +106,19 @@ impl Terms {
         w.bool(self.is_mixed);
         w.bool(self.is_behind_expiry);
         Stamp::of(self.identity).put(&mut data);
-        let third = if usual.len() == QUESTION_BYTES { self.asks_to_lead } else { self.evicts };
+        let third = if usual.len() == REQUEST_BYTES { self.asks_to_lead } else { self.evicts };
         let mut flags = [self.logs_moves, self.has_keeper_writes, third, self.awaits_moves, self.takes_back];
         flags[shares_touches_index(usual.len())] = self.shares_touches;
         data.extend(flags.map(u8::from));
-        if self.priority > 0 && usual.len() == QUESTION_BYTES {
+        if self.priority > 0 && usual.len() == REQUEST_BYTES {
             data.extend([self.priority, self.reached_voters]);
         }
         Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
     }
 
     /// `None`: this REVALIDATE is about a session, or does not come from a member that supports leases.
-    pub fn of_question(data: &[u8]) -> Option<Terms> {
-        Terms::read(data, QUESTION_BYTES)
+    pub fn of_request(data: &[u8]) -> Option<Terms> {
+        Terms::read(data, REQUEST_BYTES)
     }
 
     pub fn of_answer(data: &[u8]) -> Option<Terms> {
@@ -131,7 +131,7 @@ impl Terms {
         let (age_ms, is_mixed, is_behind_expiry) = (u64::try_from(r.i32().ok()?).ok()?, r.bool().ok()?, r.bool().ok()?);
         let (Stamp { identity, .. }, flags) = Stamp::split(r.rest());
         let [priority, reached_voters] =
-            [FLAGS, FLAGS + 1].map(|at| flags.get(at).copied().filter(|_| usual == QUESTION_BYTES).unwrap_or(0));
+            [FLAGS, FLAGS + 1].map(|at| flags.get(at).copied().filter(|_| usual == REQUEST_BYTES).unwrap_or(0));
         let mut flags: [bool; FLAGS] = std::array::from_fn(|at| flags.get(at) == Some(&1));
         let shares_touches = std::mem::take(&mut flags[shares_touches_index(usual)]);
         let [logs_moves, has_keeper_writes, third, awaits_moves, takes_back] = flags;
@@ -142,7 +142,7 @@ impl Terms {
             identity,
             logs_moves,
             has_keeper_writes,
-            asks_to_lead: third && usual == QUESTION_BYTES,
+            asks_to_lead: third && usual == REQUEST_BYTES,
             evicts: third && usual == ANSWER_BYTES,
             awaits_moves,
             takes_back,
@@ -158,14 +158,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_read_a_question_about_a_session_that_does_not_exist() {
+    fn others_read_a_request_about_a_session_that_does_not_exist() {
         let terms =
             Terms { age_ms: 70, is_mixed: true, has_keeper_writes: true, shares_touches: true, ..Terms::default() };
-        let (question, answer) = (terms.question().data.unwrap(), terms.answer().data.unwrap());
-        assert_eq!((Terms::of_question(&question), Terms::of_answer(&answer)), (Some(terms), Some(terms)));
-        assert_eq!(Revalidate::decode(&question).unwrap().session, SessionId::NONE);
+        let (request, answer) = (terms.request().data.unwrap(), terms.answer().data.unwrap());
+        assert_eq!((Terms::of_request(&request), Terms::of_answer(&answer)), (Some(terms), Some(terms)));
+        assert_eq!(Revalidate::decode(&request).unwrap().session, SessionId::NONE);
         let plain = Revalidated::decode(&answer).unwrap();
         assert_eq!((plain.valid, Terms::of_answer(&plain.encode())), (false, None));
-        assert_eq!(Terms::of_question(&[&[1], &question[1..]].concat()), None);
+        assert_eq!(Terms::of_request(&[&[1], &request[1..]].concat()), None);
     }
 }

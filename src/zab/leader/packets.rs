@@ -93,7 +93,7 @@ impl Leader {
             // A lease request is a REVALIDATE with extra fields (`Terms`). If it comes from an Apache server, that
             // server is an observer master that only forwards an observer's request. It gets no lease.
             PacketKind::Revalidate if learner.is_ringkeeper => {
-                if let Some(terms) = packet.data.as_deref().and_then(Terms::of_question) {
+                if let Some(terms) = packet.data.as_deref().and_then(Terms::of_request) {
                     self.grant_lease(link, terms, now, out);
                     return Ok(());
                 }

@@ -666,13 +666,13 @@ impl Learner {
 
     /// Asks the leader whether the session that a client wants to resume is alive.
     pub fn revalidate(&self, session: SessionId, timeout_ms: i32, out: &mut Vec<LearnerEffect>) {
-        let question = Revalidate { session, timeout_ms };
-        self.send(&Packet::with(PacketKind::Revalidate, Zxid(-1), question.encode()), out);
+        let request = Revalidate { session, timeout_ms };
+        self.send(&Packet::with(PacketKind::Revalidate, Zxid(-1), request.encode()), out);
     }
 
     /// Requests a lease. [`LearnerEffect::Revalidated`] for [`SessionId::NONE`] reports the answer.
     pub fn ask_for_lease(&self, terms: Terms, out: &mut Vec<LearnerEffect>) {
-        self.send(&terms.question(), out);
+        self.send(&terms.request(), out);
     }
 
     /// Sends a notice about the session secret. Only a leader that has asked for notices understands it.

@@ -430,7 +430,7 @@ impl Learners {
         Some(active_count)
     }
 
-    /// Answers a learner's question about a session.
+    /// Answers a learner's request about a session.
     pub fn revalidated<E: From<MasterEffect>>(&mut self, link: LinkId, answer: &Revalidated, out: &mut Vec<E>) {
         self.send(link, &answer.packet(), out);
     }

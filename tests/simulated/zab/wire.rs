@@ -101,7 +101,7 @@ impl Heard {
     }
 }
 
-/// Leases are renewed as often as pings come, by a question about the session 0.
+/// Leases are renewed as often as pings come, by a request about the session 0.
 fn is_about_leases(packet: &Packet) -> bool {
     packet.kind == PacketKind::Revalidate && packet.data.as_ref().is_some_and(|it| it.starts_with(&[0; 8]))
         || packet.kind == ringkeeper_wire::codec::touches::TOUCHES

@@ -3,7 +3,7 @@
 //! Other writes cost time in proportion to their length. But a removal of 60 bytes can walk a large subtree, and can be
 //! repeated if it then fails. A leader that is busy with such requests would stop pinging its followers.
 //!
-//! So removals share a budget of znodes per round. A round ends only with a commit, which ensures that the leader
+//! So removals share a budget of znodes per wave. A wave ends only with a commit, which ensures that the leader
 //! exchanges packets with a quorum between rounds.
 
 use std::collections::BTreeMap;
@@ -16,9 +16,9 @@ const BYTES_PER_ZNODE: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Removals {
-    /// The zxid of this round's first removal. The round ends when that zxid is committed.
-    round_start_zxid: Zxid,
-    /// The number of znodes visited in this round. Equals the sum of `by_session`.
+    /// The zxid of this wave's first removal. The wave ends when that zxid is committed.
+    wave_start_zxid: Zxid,
+    /// The number of znodes visited in this wave. Equals the sum of `by_session`.
     visited: usize,
     by_session: BTreeMap<SessionId, usize>,
 }
@@ -26,12 +26,12 @@ pub(super) struct Removals {
 impl Removals {
     /// Returns how many znodes this request may visit.
     ///
-    /// With `removal_znodes_max` = 1000, a round's budget is 3000 znodes. A session's first request may use whatever is
-    /// left of that. Its further requests stop when the session has used 1000, or the round has used 2000. So sessions
+    /// With `removal_znodes_max` = 1000, a wave's budget is 3000 znodes. A session's first request may use whatever is
+    /// left of that. Its further requests stop when the session has used 1000, or the wave has used 2000. So sessions
     /// that repeat requests always leave a third of the budget to the others.
     pub(super) fn allowance(&mut self, submit: &Submit, removal_znodes_max: usize, committed: Zxid) -> usize {
         debug_assert_eq!(self.visited == 0, self.by_session.is_empty(), "each visit is charged to a session");
-        if self.round_start_zxid <= committed {
+        if self.wave_start_zxid <= committed {
             *self = Removals::default();
         }
         let remaining_budget =
@@ -44,12 +44,12 @@ impl Removals {
             .max(submit.body.len() / BYTES_PER_ZNODE)
     }
 
-    /// Charges the visited znodes to the round, even if the request has failed. `zxid` is the request's zxid.
+    /// Charges the visited znodes to the wave, even if the request has failed. `zxid` is the request's zxid.
     pub(super) fn charge(&mut self, submit: &Submit, visited: usize, zxid: Zxid) {
         // A request that stayed within the allowance for its own length is free.
         if visited > submit.body.len() / BYTES_PER_ZNODE {
             if self.visited == 0 {
-                self.round_start_zxid = zxid;
+                self.wave_start_zxid = zxid;
             }
             self.visited += visited;
             *self.by_session.entry(submit.session).or_default() += visited;

@@ -99,9 +99,9 @@ fn lead_an_observer(last_packet: &Packet) -> (Rig, LinkId) {
 #[test]
 fn a_session_outlives_the_time_for_which_its_silent_member_may_serve_it() {
     let pong = Packet::with(PacketKind::Ping, Zxid(ONE), Bytes::new());
-    let question = Terms::default().question();
+    let request = Terms::default().request();
     // The leader drops a silent observer after syncLimit. An Apache observer needs another syncLimit to notice.
-    for (last_packet, serves_ms) in [(question, 1_000), (pong, 2 * SYNC_TICKS * TICK_MS)] {
+    for (last_packet, serves_ms) in [(request, 1_000), (pong, 2 * SYNC_TICKS * TICK_MS)] {
         let (mut rig, _) = lead_an_observer(&last_packet);
         pass(&mut rig, serves_ms + 200);
         assert_eq!(rig.replica.live_sessions().len(), 1, "after {serves_ms} ms");
@@ -112,13 +112,13 @@ fn a_session_outlives_the_time_for_which_its_silent_member_may_serve_it() {
 
 #[test]
 fn a_leader_says_not_valid_behind_the_commit() {
-    let (mut rig, link) = lead_an_observer(&Terms::default().question());
+    let (mut rig, link) = lead_an_observer(&Terms::default().request());
     rig.landing = Some(Vec::new());
     let close = Forwarded { session: SessionId(77), cxid: Xid(1), op: -11, body: Bytes::new() };
     rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, close.encode()));
     rig.sent_raw(link);
-    let question = Revalidate { session: SessionId(77), timeout_ms: 200 };
-    rig.receive(link, &Packet::with(PacketKind::Revalidate, Zxid::NONE, question.encode()));
+    let request = Revalidate { session: SessionId(77), timeout_ms: 200 };
+    rig.receive(link, &Packet::with(PacketKind::Revalidate, Zxid::NONE, request.encode()));
     let sent_kinds = |rig: &mut Rig| {
         kinds(&rig.sent(link)).into_iter().map(|it| it.0).filter(|it| *it != PacketKind::Ping).collect::<Vec<_>>()
     };
@@ -152,14 +152,14 @@ fn a_follower_shows_only_what_is_on_its_disk_and_says_when_that_stalls() {
 
 #[test]
 fn a_member_that_is_silent_now_and_then_does_not_keep_a_dead_session_alive() {
-    let (mut rig, link) = lead_an_observer(&Terms::default().question());
+    let (mut rig, link) = lead_an_observer(&Terms::default().request());
     pass(&mut rig, 1_500);
     let open =
         Forwarded { session: SessionId(78), cxid: Xid(0), op: -10, body: 2_000i32.to_be_bytes().to_vec().into() };
     rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, open.encode()));
     for _ in 0..5 {
         pass(&mut rig, 500);
-        rig.receive(link, &Terms::default().question());
+        rig.receive(link, &Terms::default().request());
     }
     pass(&mut rig, 100);
     assert_eq!(rig.replica.live_sessions(), []);
@@ -167,7 +167,7 @@ fn a_member_that_is_silent_now_and_then_does_not_keep_a_dead_session_alive() {
 
 #[test]
 fn a_lease_is_renewed_while_a_sync_waits_for_the_disk() {
-    let (mut rig, link) = lead_an_observer(&Terms::default().question());
+    let (mut rig, link) = lead_an_observer(&Terms::default().request());
     pass(&mut rig, 50);
     rig.landing = Some(Vec::new());
     for (op, body) in [(-11, Vec::new()), (9, b"\0\0\0\x01/".to_vec())] {
@@ -175,7 +175,7 @@ fn a_lease_is_renewed_while_a_sync_waits_for_the_disk() {
         rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, request.encode()));
     }
     rig.sent_raw(link);
-    rig.receive(link, &Terms::default().question());
+    rig.receive(link, &Terms::default().request());
     assert_eq!(
         rig.sent(link),
         [Terms { logs_moves: true, has_keeper_writes: true, takes_back: true, evicts: true, ..Terms::default() }

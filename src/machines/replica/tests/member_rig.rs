@@ -53,7 +53,7 @@ pub(super) fn opening(zxid: Zxid, session: SessionId) -> Bytes {
 }
 
 pub(super) fn is_lease_request(packet: &Packet) -> bool {
-    packet.data.as_deref().and_then(Terms::of_question).is_some_and(|terms| terms.question() == *packet)
+    packet.data.as_deref().and_then(Terms::of_request).is_some_and(|terms| terms.request() == *packet)
 }
 
 pub(super) fn kinds(packets: &[Packet]) -> Vec<(PacketKind, i64)> {

@@ -3,8 +3,8 @@
 //! Each listing call does a bounded amount of work, and returns a cursor for the next call. Sampling costs nothing
 //! while it is off: see [`Namespaces::add`](ringkeeper_state::mail::metrics::Namespaces::add).
 //!
-//! The console writes through a guest, so that its writes are validated, limited and audited like any client's. The
-//! console passes requests to [`Shard::on_bytes`], and the driver ignores the guest's effects. An abandoned guest times
+//! The console writes through a console connection, so that its writes are validated, limited and audited like any client's. The
+//! console passes requests to [`Shard::on_bytes`], and the driver ignores the console connection's effects. An abandoned console connection times
 //! out like any idle connection.
 
 use std::net::SocketAddr;
@@ -136,7 +136,7 @@ impl Shard {
         conn
     }
 
-    /// Takes the replies that a guest has got so far. `None` if its connection is gone.
+    /// Takes the replies that a console connection has got so far. `None` if its connection is gone.
     pub fn take_guest_output(&mut self, conn: ConnId) -> Option<Vec<u8>> {
         self.clients.conns.get_mut(conn).map(|c| std::mem::take(&mut c.output))
     }

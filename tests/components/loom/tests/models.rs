@@ -6,7 +6,7 @@
 use loom::model::Builder;
 use loom::thread;
 use ringkeeper_loom::helper::{News, Queue};
-use ringkeeper_loom::mailbox::{Inbox, QUIET_WORK_MAX, mailbox, push_quiet, send_together, set_attentive};
+use ringkeeper_loom::mailbox::{Inbox, LAZY_WORK_MAX, mailbox, push_lazy, send_together, set_attentive};
 use ringkeeper_loom::stop::{Phase, Stop};
 use ringkeeper_loom::sync::Arc;
 use ringkeeper_loom::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Release};
@@ -116,8 +116,8 @@ fn what_one_shard_has_answered_every_other_shard_can_see() {
 
 /// A shard gets its first watch while a commit is on its way. Without a watch, much work wakes it too.
 #[test]
-fn a_quiet_message_wakes_a_receiver_that_needs_it() {
-    for (is_attentive, work) in [(true, 1), (false, QUIET_WORK_MAX)] {
+fn a_lazy_message_wakes_a_receiver_that_needs_it() {
+    for (is_attentive, work) in [(true, 1), (false, LAZY_WORK_MAX)] {
         model(move || {
             let (here, there) = (Wake::new().unwrap(), Wake::new().unwrap());
             let (mut outbox, mut inbox) = mailbox(8, &here, &there);
@@ -126,7 +126,7 @@ fn a_quiet_message_wakes_a_receiver_that_needs_it() {
                 set_attentive(&mut inbox, is_attentive);
                 receive(&mut inbox, &there, 1);
             });
-            push_quiet(&mut outbox, 0, work);
+            push_lazy(&mut outbox, 0, work);
             send_together([&mut outbox].into_iter());
             receiver.join().unwrap();
         });
@@ -228,15 +228,15 @@ fn a_stop_reaches_sleepers_and_comes_to_an_end() {
             while shards.phase() < Phase::Quiescing {
                 sleep(&shard_wake, || shards.phase() >= Phase::Quiescing);
             }
-            shards.shard_is_quiet();
+            shards.shard_is_drained();
             while shards.phase() < Phase::Flushed {
                 sleep(&shard_wake, || shards.phase() >= Phase::Flushed);
             }
             shards.executor_ended();
         });
         let replica = thread::spawn(move || {
-            while !replicas.all_quiet() {
-                sleep(&replica_wake, || replicas.all_quiet());
+            while !replicas.all_drained() {
+                sleep(&replica_wake, || replicas.all_drained());
             }
             replicas.enter(Phase::Flushed);
             replicas.executor_ended();
