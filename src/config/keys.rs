@@ -500,7 +500,7 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.consoleAddresses", Ours, "", Honoured(Judged(console::addresses)), "networks that may use the console in addition to this host; include the members, so that it can show their clients"),
     key("ringkeeper.consoleHosts", Ours, "", Honoured(Text(console::hosts)), "host names that browsers may use for the console, in addition to localhost and the members' hosts"),
     key("ringkeeper.consoleMembers", Ours, "", Honoured(Judged(console::members)), "admin addresses of members whose admin port differs from this server's, as ID=HOST:PORT,..."),
-    key("ringkeeper.packJournal", Ours, "true", Honoured(NativeBool(|d, v| d.config.journal.pack_journal = v)), "shrink closed journal segments by removing their padding. Set false before a downgrade to ringkeeper 0.1: the next start then restores the padding that 0.1 needs"),
+    key("ringkeeper.packJournal", Ours, "true", Honoured(NativeBool(|d, v| d.config.journal.pack_journal = v)), "shrink closed journal segments by removing their padding"),
     key("ringkeeper.shards", Ours, "", Honoured(Judged(parsers::shards)), "number of shards, which serve clients; when unset, one per remaining CPU on the replication core's NUMA node, within the CPU quota, and at most 4"),
     key("ringkeeper.shardCpus", Ours, "", Honoured(Judged(parsers::shard_cpus)), "CPUs of the shards, for example 1-7"),
     key("ringkeeper.replicationCpu", Ours, "", Honoured(Judged(parsers::replication_cpu)), "CPU of the replication core, which orders and replicates writes"),

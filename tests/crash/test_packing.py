@@ -1,7 +1,4 @@
-"""Closed segments of the journal are packed: on real servers, with kill -9 meanwhile, with damage, and back.
-
-With $RINGKEEPER_0_1_BIN, a binary of ringkeeper 0.1, that one is started on packed and on unpacked segments, too.
-"""
+"""Closed segments of the journal are packed: on real servers, with kill -9 meanwhile, with damage, and back."""
 
 import os
 import shutil
@@ -9,7 +6,6 @@ import signal
 import time
 from collections.abc import Callable
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from common import BINARY, expect, run, scratch, servers, until
@@ -212,24 +208,6 @@ def test_a_journal_that_ends_in_a_packed_segment_goes_on() -> None:
         has_all(server, dict(list(VALUES.items())[:2000]) | {"/later": b"later"})
 
 
-def test_the_setting_leads_back() -> None:
-    data, old = copy(PACKED), os.environ.get("RINGKEEPER_0_1_BIN")
-    if old:
-        with mock.patch.dict(os.environ, RINGKEEPER_BIN=old):
-            expect("journal format 2" in (log := refusal(data)), log)
-            run(old, "inspect", segment(data, 2), fails=True)
-    with start(data, OFF):
-        same = [segment(data, number).read_bytes() == segment(PLAIN, number).read_bytes() for number in range(1, CLOSED + 1)]
-        expect(all(same), f"the segments are not what they were: {same}")
-    with mock.patch.dict(os.environ, RINGKEEPER_BIN=old or str(BINARY)), start(data, OFF) as server:
+def test_packed_segments_are_read_when_packing_is_off() -> None:
+    with start(copy(PACKED), OFF) as server:
         has_all(server, VALUES)
-
-
-def test_going_back_leaves_old_segments_packed() -> None:
-    data = copy(PACKED)
-    with start(data, "snapCount=2\n") as server, connect(server) as client:
-        until("two snapshots", lambda: client.create("/s", flags=2) and len(list(data.glob("ringkeeper/snapshot.*"))) > 2)
-    for binary in (str(BINARY), *filter(None, [os.environ.get("RINGKEEPER_0_1_BIN")])):
-        with mock.patch.dict(os.environ, RINGKEEPER_BIN=binary), start(data, OFF) as server:
-            has_all(server, VALUES)
-        expect(all(is_packed(data, number) for number in range(1, CLOSED + 1)), "it has unpacked what no start reads")

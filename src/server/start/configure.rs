@@ -333,9 +333,6 @@ fn boot(
     // Log what the directories contained, and mark Apache's files as leftovers.
     directory_state.record();
     sync_configuration(config);
-    if !config.journal.pack_journal {
-        dirs.unpack_for_downgrade();
-    }
     let media = TimedMedia {
         dirs,
         reader: StartReader::new(dirs),

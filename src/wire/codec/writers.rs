@@ -1,7 +1,7 @@
 //! The packets that carry notes (`state::writers`) from a leader to its learners.
 //!
 //! A learner asks for notes only if its leader has answered with ringkeeper's extension of REVALIDATE (`lease.rs`).
-//! Apache ZooKeeper and ringkeeper 0.1 lack that extension, so they never receive these packets.
+//! Apache ZooKeeper lacks that extension, so it never receives these packets.
 //!
 //! ```text
 //!   learner -> leader    ASK                      once for each connection
