@@ -1,4 +1,4 @@
-"""Closed segments of the journal are packed: on real servers, with kill -9 meanwhile, with damage, and back."""
+"""Closed segments of the journal are packed: on real servers, with kill -9 meanwhile, and with damage."""
 
 import os
 import shutil

@@ -131,7 +131,7 @@ impl Shard {
         let mut shard = Shard {
             committed: Committed::new(tree, applied, clients.allowance.listing_bytes_limit(0)),
             clients,
-            counters: Counters { failed_logins: settings.failed_logins.clone(), ..Counters::default() },
+            counters: Counters::default(),
             gate: HandshakeGate::new(&settings, now),
             liveness: Liveness::default(),
             barriers: Barriers::default(),
@@ -141,6 +141,7 @@ impl Shard {
             arena: BytesMut::new(),
             settings,
         };
+        shard.counters.failed_logins = shard.settings.failed_logins.clone();
         shard.committed.flags.withheld = shard.settings.withheld_flags;
         shard.committed.listings.children_min = shard.settings.cached_children_min;
         if shard.settings.samples_requests {

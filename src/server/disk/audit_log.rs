@@ -33,7 +33,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How long the server's end waits for the last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub struct AuditLog {
+pub(crate) struct AuditLog {
     /// `None` once the writing thread has taken the file.
     log: Mutex<Option<AuditFile>>,
     state: Mutex<AuditQueue>,
@@ -62,7 +62,7 @@ struct AuditQueue {
 
 /// Why there can be no audit log.
 #[derive(Debug, thiserror::Error)]
-pub enum AuditError {
+pub(crate) enum AuditError {
     #[error(
         "the audit log {path} cannot be written: {}; make it writable, or name another file in \
          ringkeeper.auditFile",
@@ -75,7 +75,7 @@ pub enum AuditError {
 
 impl AuditLog {
     /// Opens the file.
-    pub fn open(config: &AuditConfig, default: &Path, user: String) -> Result<Arc<AuditLog>, AuditError> {
+    pub(crate) fn open(config: &AuditConfig, default: &Path, user: String) -> Result<Arc<AuditLog>, AuditError> {
         let path = config.file.as_deref().unwrap_or(default);
         let log = AuditFile::open(path, config).map_err(|error| AuditError::Open { path: path.into(), error })?;
         Ok(Arc::new(AuditLog {
@@ -91,14 +91,14 @@ impl AuditLog {
     }
 
     /// Starts the thread that writes queued events.
-    pub fn start(self: &Arc<AuditLog>) -> Result<(), AuditError> {
+    pub(crate) fn start(self: &Arc<AuditLog>) -> Result<(), AuditError> {
         let own = self.clone();
         let write = move || own.write_all();
         thread::Builder::new().name("audit".to_owned()).spawn(write).map(drop).map_err(AuditError::NoThread)
     }
 
     /// Moves the `events` into the queue.
-    pub fn take(&self, events: &mut Vec<Audited>, now: Now) {
+    pub(crate) fn take(&self, events: &mut Vec<Audited>, now: Now) {
         let mut state = self.lock();
         for audited in events.drain(..) {
             let is_full = state.waiting_bytes > limits::AUDIT_BYTES_MAX;
@@ -117,28 +117,28 @@ impl AuditLog {
         }
     }
 
-    pub fn refuses_writes(&self) -> bool {
+    pub(crate) fn refuses_writes(&self) -> bool {
         self.refuses_writes
     }
 
     /// Whether clients' writes must be refused now, because they could not be logged.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Relaxed)
     }
 
     /// The number of dropped events.
-    pub fn lost(&self) -> u64 {
+    pub(crate) fn lost(&self) -> u64 {
         self.lost.load(Relaxed)
     }
 
     /// The server serves its first client.
-    pub fn on_started(&self) {
+    pub(crate) fn on_started(&self) {
         self.has_started.store(true, Relaxed);
         self.record_server_event("serverStart", Outcome::Success);
     }
 
     /// The server ends, or could not start. Returns when the last lines are written, if that does not take long.
-    pub fn on_stopped(&self) {
+    pub(crate) fn on_stopped(&self) {
         match self.has_started.load(Relaxed) {
             true => self.record_server_event("serverStop", Outcome::Invoked),
             false => self.record_server_event("serverStart", Outcome::Failure),

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringkeeper_state::journal::{DiskEffect, DiskNews, SegmentId, Succession};
+use ringkeeper_state::journal::{DiskEffect, DiskNews, SegmentId};
 use ringkeeper_state::room::{RoomNews, RoomOrder};
 use ringkeeper_wire::base::Zxid;
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringkeeper_machines::replica::{ReloadOrder, ReloadResult};
-use ringkeeper_state::journal::{DiskEffect, DiskNews, Succession};
-use ringkeeper_state::room::{RoomNews, RoomOrder};
+use ringkeeper_state::journal::{DiskEffect, DiskNews};
+use ringkeeper_state::room::RoomNews;
 use ringkeeper_wire::base::Zxid;
 
 use super::background::{self, BackgroundDisk};
@@ -22,7 +22,7 @@ use super::read_throttle::ReadThrottle;
 use super::spare::SpareSegment;
 use super::write_throttle::JournalActivity;
 use super::{packer, snapshot_check};
-use crate::executor::helper::{Helper, News};
+use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
 
 /// Settings for the data directories' disk.

@@ -199,7 +199,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The desired contents of `has-journal` and `identity`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     pub progress: Option<JournalProgress>,
     pub identity: Option<Identity>,
 }

@@ -10,7 +10,7 @@ use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::journal::packed::Packed;
 use ringkeeper_sys::cached_file::CachedFile;
 use ringkeeper_sys::durable::Draft;
-use ringkeeper_wire::base::{Zxid, limits};
+use ringkeeper_wire::base::limits;
 
 use super::files::DataDirs;
 

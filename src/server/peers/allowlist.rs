@@ -31,7 +31,7 @@ use super::routes;
 
 /// The configured sources of connections.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Allowed {
+pub(crate) struct Allowed {
     /// The hosts of the members.
     pub hosts: Vec<String>,
     /// Further networks; `None` allows every address.

@@ -14,7 +14,7 @@ use ringkeeper_sys::layout::HOST_NAMES_VERIFIED;
 /// What messages call the cause of the verification.
 pub(super) const SETTING: &str = "the default of ssl.quorum.hostnameVerification";
 
-pub struct HostNames {
+pub(crate) struct HostNames {
     file: PathBuf,
     scope: DefaultVerification,
     is_enforced: AtomicBool,

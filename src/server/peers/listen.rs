@@ -21,7 +21,7 @@ pub struct PeerListen {
 
 /// The settings that, with a member's `server.N` line, determine its listeners.
 #[derive(Clone, Copy, Debug)]
-pub struct PeerPorts {
+pub(crate) struct PeerPorts {
     /// `quorumListenOnAllIPs`.
     pub everywhere: bool,
     /// `observerMasterPort`, if this member may be a voter.
@@ -29,7 +29,7 @@ pub struct PeerPorts {
 }
 
 impl PeerPorts {
-    pub fn of(self, own: &Member) -> Vec<PeerListen> {
+    pub(crate) fn of(self, own: &Member) -> Vec<PeerListen> {
         let own_ports = own
             .addresses
             .iter()

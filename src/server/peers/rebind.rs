@@ -41,7 +41,7 @@ const ATTEMPTS_UNLOGGED: u32 = 50;
 const LOOKUPS_LOGGED_EVERY: u32 = 15;
 
 #[derive(Clone)]
-pub struct RebindSetup {
+pub(crate) struct RebindSetup {
     /// Empty if the list of servers never changes.
     pub zoo_cfg: PathBuf,
     /// At startup, this member's line had a wildcard address for its host.

@@ -10,11 +10,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant as Clock};
 
 use bytes::Bytes;
-use ringkeeper_machines::replica::{EpochFile, Reload, ReloadOrder, StretchNews};
+use ringkeeper_machines::replica::EpochFile;
 use ringkeeper_state::journal::DiskNews;
-use ringkeeper_state::mail::{HostFacts, ToReplica};
 use ringkeeper_sys::clock;
-use ringkeeper_wire::base::{PeerAddress, Zxid, limits};
+use ringkeeper_wire::base::{PeerAddress, limits};
 
 use super::*;
 use crate::disk::epochs;

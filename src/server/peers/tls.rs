@@ -30,7 +30,7 @@ use crate::peers::PeerReceiver;
 
 /// The TLS settings of the ports for members.
 #[derive(Clone)]
-pub struct PeerTlsSettings {
+pub(crate) struct PeerTlsSettings {
     pub keyring: Arc<Keyring>,
     /// `None`: the settings alone decide whether host names are verified.
     pub host_names: Option<Arc<HostNames>>,

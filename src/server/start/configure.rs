@@ -1,31 +1,26 @@
 //! The server's entry point. It opens the keys, loads the data, and runs the server through `serve.rs`.
 
 use std::cell::Cell;
-use std::hash::RandomState;
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use ringkeeper_auth::sasl::{Mechanism, Principals};
+use ringkeeper_auth::sasl::Mechanism;
 use ringkeeper_auth::tls;
-use ringkeeper_config::{AuthConfig, Config, Machine, Placement, memory, rewrite};
-use ringkeeper_machines::replica::{
-    self, BootMedia, EmptyDisk, Epochs, ReaperSettings, Replica, SnapshotSettings, StartTimes, TreeLimit,
-};
-use ringkeeper_machines::shard::{self, Authenticator, ConnectionThrottle, Pool, Shard};
+use ringkeeper_config::{Config, Placement, rewrite};
+use ringkeeper_machines::replica::{self, BootMedia, EmptyDisk, Epochs, Replica, StartTimes};
+use ringkeeper_machines::shard::{self, Pool, Shard};
 use ringkeeper_state::journal::{JournalProgress, SegmentId};
-use ringkeeper_state::prep::Rules;
 use ringkeeper_state::snapshot::{Loaded, SnapshotError};
 use ringkeeper_state::tree::TreeRules;
-use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::{clock, durable, random};
-use ringkeeper_wire::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
+use ringkeeper_wire::base::{Instant, Now, Zxid};
 
 use super::affinity::Background;
 use super::certificates::Certificates;
 use super::directories::DirectoryState;
-use super::ensemble::{ensemble_settings, peer_setup};
+use super::ensemble::peer_setup;
 use super::host::{Gauge, Host, user_name};
 use super::log::Log;
 use super::reload::{Reloader, Source};

@@ -15,7 +15,7 @@ use crate::peers::host_names::HostNames;
 use crate::peers::{Allowed, PeerPorts, PeerTlsSettings, RebindSetup};
 
 /// The settings of a member's replica; `None` for a standalone server.
-pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
+pub(crate) fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
     let ensemble = config.ensemble.as_ref()?;
     let quorum = &config.quorum;
     let ticks = |ticks: u32| u64::from(ticks);
@@ -83,7 +83,7 @@ pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
 
 /// Where a member listens for the others, and how it speaks to them; `None` for a standalone server. `keyring` holds
 /// the keys for [`Config::members_tls`].
-pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<PeerSetup> {
+pub(crate) fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<PeerSetup> {
     let ensemble = config.ensemble.as_ref()?;
     let (own, may_change) = (member(&ensemble.own), config.quorum.reconfig_enabled);
     // This member's line may have 0.0.0.0 as its host. A reconfiguration replaces that with a name, which may not

@@ -98,7 +98,7 @@ pub(super) struct Setup {
 }
 
 /// How a member of an ensemble is reached by the others.
-pub struct PeerSetup {
+pub(crate) struct PeerSetup {
     pub listen: Vec<PeerListen>,
     /// `None`: the listeners never change, nor does the list of servers.
     pub moving: Option<peers::RebindSetup>,

@@ -211,7 +211,7 @@ impl<M: Machine> Cluster<M> {
         let peer = format!("{address}:{}", 1024 + id % 60_000).parse().map_err(|error| format!("{error}"))?;
         let now = self.members[member].clock.now(self.now_us);
         let server = self.members[member].server.as_mut().ok_or("a connection to a member that is down")?;
-        let mut out = shard::Effects::default();
+        let out = shard::Effects::default();
         let conn = server.shards[shard].on_accept(peer, now);
         if !(out.dirty.is_empty() && out.mail.is_empty() && out.close.is_empty()) {
             return Err("a connection had effects before it sent any bytes".into());

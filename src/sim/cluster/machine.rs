@@ -5,13 +5,10 @@
 
 use std::io::{self, Read};
 
-use ringkeeper_machines::replica::{
-    self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, ReadNews, Reload, ReloadOrder, ReloadResult, Replica,
-    StretchNews,
-};
+use ringkeeper_machines::replica::{self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, ReadNews, Replica};
 use ringkeeper_state::journal::{DiskNews, JournalProgress, SegmentId};
 use ringkeeper_state::mail::{SurveyKind, ToReplica};
-use ringkeeper_state::room::{Room, RoomNews};
+use ringkeeper_state::room::Room;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Now, ServerId, Zxid};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};

@@ -14,7 +14,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use ringkeeper_history::{Bounds, Error, Files, Folder, Source, Stored, committed, earlier};
-use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId, Succession};
+use ringkeeper_state::journal::{Reach, SegmentId, Succession};
 use ringkeeper_state::snapshot;
 use ringkeeper_wire::base::{WallMs, Zxid};
 use ringkeeper_wire::marks::mark;
