@@ -12,7 +12,7 @@ use ringkeeper_client::Options;
 use ringkeeper_machines::admin::{self, Word};
 use ringkeeper_remote::roll::{self, Roll};
 use ringkeeper_remote::undialable::Undialable;
-use ringkeeper_state::mail::{ElectionReport, Report, SurveyKind};
+use ringkeeper_state::mail::{ElectionKind, ElectionReport, Report, SurveyKind};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::View;
 use serde::Serialize;
@@ -201,6 +201,7 @@ fn election(it: &ElectionReport) -> Value {
         "began": it.began.0, "cause": it.cause, "former": it.former.map(|id| id.to_string()),
         "leader": it.elected.map(|it| it.leader.to_string()),
         "epoch": it.elected.map(|it| it.epoch), "took_ms": it.elected.map(|it| it.took_ms),
+        "is_restore": it.kind == ElectionKind::Restore,
     })
 }
 

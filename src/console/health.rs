@@ -14,9 +14,9 @@ use ringkeeper_machines::replica::Stance;
 use ringkeeper_machines::shard::OversizedRequest;
 use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_state::mail::{Report, SurveyKind};
+use ringkeeper_state::mail::{ElectionKind, Report, SurveyKind};
 use ringkeeper_state::tree::Quantity;
-use ringkeeper_wire::phrases::{PLANNED_HANDOVER, SET_ASIDE_ADVICE};
+use ringkeeper_wire::phrases::SET_ASIDE_ADVICE;
 use rustix::fs::Access;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -152,7 +152,7 @@ fn flapping(observed: &Observations<'_>) -> CheckResult {
 /// Warns of more than four unplanned elections in an hour.
 fn elections(observed: &Observations<'_>) -> CheckResult {
     let replica = &observed.report.replica;
-    let unplanned = replica.member.as_ref()?.elections.iter().filter(|it| &*it.cause != PLANNED_HANDOVER);
+    let unplanned = replica.member.as_ref()?.elections.iter().filter(|it| it.kind != ElectionKind::Handover);
     let count = unplanned.filter(|it| it.began.0 > replica.now_wall.0 - HOUR_MS).count();
     Some((count > 4, format!("{count} in the last hour")))
 }

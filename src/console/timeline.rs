@@ -189,7 +189,13 @@ mod tests {
     #[test]
     fn a_lost_leader_goes_down_before_the_election_unless_it_has_rejoined() {
         let (old, began) = (ServerId(3), ringkeeper_wire::base::WallMs(100));
-        let election = ElectionReport { began, cause: "".into(), former: Some(old), elected: None };
+        let election = ElectionReport {
+            began,
+            cause: "".into(),
+            kind: ringkeeper_state::mail::ElectionKind::Unplanned,
+            former: Some(old),
+            elected: None,
+        };
         let (mut lost, mut rejoined) = (Timeline::default(), Timeline::default());
         lost.record_state(2000, "3".into(), false, false);
         rejoined.last_connected_at.insert(old, 2000);

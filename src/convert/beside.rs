@@ -106,11 +106,14 @@ pub(super) fn compare(
     }
 }
 
+/// The code that the manual explains for [`Beside::Newer`].
+pub const NEWER_CODE: &str = "RK1604";
+
 /// The operator's text for [`Beside::Newer`].
 pub fn newer_text(data_dir: &Path, zxid: Zxid) -> String {
     format!(
         "Apache ZooKeeper's data in {} goes up to zxid {zxid}, and has writes that this server's data lacks. To keep \
-         Apache's, move the directory {OURS} away. To keep this server's, move {APACHE} away. Do the same in dataLogDir [RK1604]",
+         Apache's, move the directory {OURS} away. To keep this server's, move {APACHE} away. Do the same in dataLogDir",
         data_dir.display()
     )
 }

@@ -55,9 +55,9 @@ pub fn import(
     let ringkeeper_dir = data_dir.join(files::OURS);
     let data_log_dir = data_log_dir.unwrap_or(data_dir);
     // Catch wrong arguments: dataDir and dataLogDir swapped, or an inner directory such as `version-2` as the target.
-    layout::check_roles(data_dir, data_log_dir).map_err(refused)?;
+    layout::check_roles(data_dir, data_log_dir)?;
     if !is_same_directory(apache_dir, data_dir) {
-        layout::refuse_inner_folder(data_dir, "--data-dir").map_err(refused)?;
+        layout::refuse_inner_folder(data_dir, "--data-dir")?;
     }
     refuse_if_used(&ringkeeper_dir, &data_log_dir.join(files::OURS))?;
     let (state, report) = running::while_stopped(apache_dir, apache_log_dir.unwrap_or(apache_dir), || {

@@ -53,6 +53,11 @@ pub enum ConvertError {
     /// A file is damaged. `offset` is in (uncompressed) bytes from its start.
     #[error("{path} at offset {offset}: {what}")]
     Bad { path: PathBuf, offset: u64, what: String },
+    #[error(transparent)]
+    Layout(#[from] ringkeeper_sys::layout::LayoutError),
+    /// Both servers have data, and Apache's goes up to `zxid`, beyond ringkeeper's.
+    #[error("{}", beside::newer_text(.data_dir, *.zxid))]
+    ApacheIsNewer { data_dir: PathBuf, zxid: Zxid },
     /// The command cannot convert these directories.
     #[error("{0}")]
     Refused(String),
@@ -72,6 +77,8 @@ impl ConvertError {
             ConvertError::ApacheRuns { .. } => "RK2310",
             ConvertError::Outdated { .. } => "RK2311",
             ConvertError::Bad { .. } => "RK2302",
+            ConvertError::Layout(error) => error.code(),
+            ConvertError::ApacheIsNewer { .. } => beside::NEWER_CODE,
             ConvertError::Refused(_) => "RK2303",
             ConvertError::TtlZnodes { .. } => "RK2320",
         }

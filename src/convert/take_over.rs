@@ -159,13 +159,13 @@ impl Volume<'_> {
     /// Completes a [`give_back`] that was interrupted after its point of no return, and compares both servers' files.
     /// Fails if Apache's have writes that ringkeeper's lack.
     fn settle(&self, report_progress: &mut dyn FnMut(&str)) -> Result<Beside, ConvertError> {
-        layout::check_roles(self.data_dir, self.journal_dir).map_err(refused)?;
+        layout::check_roles(self.data_dir, self.journal_dir)?;
         if blocker::is_beside_export(&self.data_dir.join(APACHE)) && Contents::of(&self.data_dir.join(OURS)).is_empty()
         {
             self.finish_give_back(report_progress)?;
         }
         match beside::compare(self.data_dir, self.journal_dir, self.apache_log_dir, Some(self.media)) {
-            Beside::Newer(zxid) => Err(ConvertError::Refused(beside::newer_text(self.data_dir, zxid))),
+            Beside::Newer(zxid) => Err(ConvertError::ApacheIsNewer { data_dir: self.data_dir.into(), zxid }),
             beside => Ok(beside),
         }
     }

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use ringkeeper_convert::ConvertError;
-use ringkeeper_machines::replica::{EndAt, Replica, State, restored_epoch};
+use ringkeeper_machines::replica::{EndAt, Replica, RestoreFailure, State, restored_epoch};
 use ringkeeper_remote::codes::Code;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::{Frozen, Provenance, stream};
@@ -20,7 +20,6 @@ use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
-use ringkeeper_wire::phrases::NOT_RESTORED;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -57,7 +56,7 @@ pub(crate) fn disabled_error(key: &str) -> Failure {
 }
 
 fn not_restored(status: StatusCode, why: &str) -> Failure {
-    Failure::new(status, format!("{NOT_RESTORED}: {why}")).with_code(Code::NotRestored)
+    Failure::new(status, format!("Nothing was changed: {why}")).with_code(Code::NotRestored)
 }
 
 fn internal_error(why: impl Into<String>) -> Failure {
@@ -68,14 +67,14 @@ fn internal_error(why: impl Into<String>) -> Failure {
 async fn await_outcome<T: Send + 'static>(
     control: &Control,
     what: &str,
-    poll: impl FnOnce(&mut Replica) -> Option<Result<T, &'static str>> + Clone + Send + 'static,
-) -> Result<T, Failure> {
+    poll: impl FnOnce(&mut Replica) -> Option<T> + Clone + Send + 'static,
+) -> T {
     let (started_at, mut last_log_s) = (Instant::now(), 0);
     loop {
         let poll = poll.clone();
         // A call can time out while the replica is busy with a large tree. The operation continues, so keep polling.
         if let Ok(Some(outcome)) = control.machines.replica(move |replica, _, _| poll(replica)).await {
-            return outcome.map_err(internal_error);
+            return outcome;
         }
         let seconds = started_at.elapsed().as_secs();
         if seconds >= last_log_s + 2 {
@@ -119,7 +118,8 @@ pub(crate) async fn snapshot(
     let (bytes, state, ticket) = captured.await?;
     tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the snapshot command started");
     await_outcome(control, "the snapshot is being written to disk", move |replica| replica.snapshot_outcome(ticket))
-        .await?;
+        .await
+        .map_err(internal_error)?;
     // Allow a continuous backup to fetch the transactions that follow this snapshot.
     control.remember_backup_position(request, state.zxid);
     Ok(SnapshotBody {
@@ -299,8 +299,8 @@ async fn hand_to_replica(
         permit.has_succeeded = outcome.is_ok();
         drop(permit); // Makes the task own the whole permit, not a copy of its field.
         outcome.map_err(|failure| {
-            let code = if failure.error.starts_with(NOT_RESTORED) { Code::NotRestored } else { Code::Other };
-            failure.with_code(code)
+            let code = if failure == RestoreFailure::OutcomeUnknown { Code::Other } else { Code::NotRestored };
+            internal_error(failure.to_string()).with_code(code)
         })
     });
     let outcome = tokio::select! {

@@ -60,7 +60,7 @@ pub use peers::PeerListen;
 pub use ringkeeper_sys::durable::{create_durably, sync_directory};
 pub use start::configure::run_server;
 pub use start::descriptors::make_room;
-pub use start::directories::check_directories;
+pub use start::directories::{DataError, check_directories};
 pub use start::ensemble::ensemble_settings;
 pub use start::host::{Board, Host, VERSION};
 pub use start::log::Log;

@@ -85,48 +85,55 @@ pub fn lock_folder(folder: &Path) -> io::Result<Option<File>> {
 /// How an operator moves data safely. Between two disks, `mv` deletes files whose copies are only in the page cache.
 pub const HOW_TO_MOVE: &str = "To move files, copy them with `cp -a`, run `sync`, and only then delete the originals";
 
-/// Why a server must not use these directories. The text says what to do, and ends with its code.
+/// Why a server must not use these directories. The text says what to do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LayoutError {
     #[error(
         "dataDir and dataLogDir are swapped: {snapshots} has a journal, and {journal} has snapshots or epochs. \
-         Exchange the two settings, or their mounts [RK2010]"
+         Exchange the two settings, or their mounts"
     )]
     Swapped { snapshots: PathBuf, journal: PathBuf },
     #[error(
         "dataDir has a journal, which belongs in dataLogDir. If that setting is new, move the files \
          {snapshots}/journal.* to {journal}/ (create it). If the two directories are swapped, exchange them. \
-         {HOW_TO_MOVE} [RK2010]"
+         {HOW_TO_MOVE}"
     )]
     JournalInDataDir { snapshots: PathBuf, journal: PathBuf },
     #[error(
         "dataLogDir has snapshots or epochs, which belong in dataDir. If that setting is new, move all files but \
          journal.* from {journal} to {snapshots}/ (create it). If the two directories are swapped, exchange them. \
-         {HOW_TO_MOVE} [RK2010]"
+         {HOW_TO_MOVE}"
     )]
     SnapshotsInLogDir { snapshots: PathBuf, journal: PathBuf },
     #[error(
         "{dir} has only the snapshots of data that was set aside. Its journal is in the directory of the same name \
-         under dataLogDir: name that one in --data-log-dir, or as dataLogDir in a copy of zoo.cfg [RK2010]"
+         under dataLogDir: name that one in --data-log-dir, or as dataLogDir in a copy of zoo.cfg"
     )]
     JournalSetAsideElsewhere { dir: PathBuf },
     /// The setting `key` names `dir`, but the data is one level below, in `inner`.
     #[error(
         "{key} {dir} has no data, but {inner} has: set {key} to that directory. To start without that \
-         data, move it out of {dir} [RK2011]"
+         data, move it out of {dir}"
     )]
     DataBelow { key: &'static str, dir: PathBuf, inner: PathBuf },
     /// The setting `key` names a directory like `ringkeeper` or `version-2`, and not the directory above it.
     #[error(
         "{key} {dir} has data files directly in it, and not in a subdirectory {OURS} or {APACHE}: set {key} to the \
-         directory above it, or move the files into such a subdirectory [RK2011]"
+         directory above it, or move the files into such a subdirectory"
     )]
     InnerFolder { key: &'static str, dir: PathBuf },
 }
 
-impl From<LayoutError> for String {
-    fn from(error: LayoutError) -> String {
-        error.to_string()
+impl LayoutError {
+    /// The code that the manual explains.
+    pub fn code(&self) -> &'static str {
+        match self {
+            LayoutError::Swapped { .. }
+            | LayoutError::JournalInDataDir { .. }
+            | LayoutError::SnapshotsInLogDir { .. }
+            | LayoutError::JournalSetAsideElsewhere { .. } => "RK2010",
+            LayoutError::DataBelow { .. } | LayoutError::InnerFolder { .. } => "RK2011",
+        }
     }
 }
 

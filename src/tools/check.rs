@@ -180,7 +180,7 @@ impl Findings {
     /// Checks that the data, journal and audit directories are usable. For a missing one, checks its nearest existing
     /// parent.
     fn check_data_dirs(&mut self, config: &Config) {
-        self.errors.extend(check_directories(config).err());
+        self.errors.extend(check_directories(config).err().map(|error| CommandError::from(error).line()));
         let (journal, audit) = (&config.journal, config.audit.file.as_deref().filter(|_| config.audit.is_on));
         self.errors.extend(
             audit

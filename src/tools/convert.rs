@@ -75,8 +75,7 @@ pub fn import(args: &ImportArgs) -> Outcome {
 pub fn export(args: &ExportArgs) -> Outcome {
     let log_dir = args.data_log_dir.as_ref().unwrap_or(&args.data_dir);
     convert(&args.apache_dir, |progress| {
-        ringkeeper_sys::layout::check_roles(&args.data_dir, log_dir)
-            .map_err(|error| ringkeeper_convert::ConvertError::Refused(error.to_string()))?;
+        ringkeeper_sys::layout::check_roles(&args.data_dir, log_dir)?;
         let dirs = ringkeeper_server::DataDirs::new(&args.data_dir, log_dir);
         let options = ringkeeper_convert::ExportOptions { apache_keeps_ttl_znodes: args.extended_types_enabled };
         let report = ringkeeper_convert::export(&args.data_dir, &dirs, &args.apache_dir, options, progress)?;

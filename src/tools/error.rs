@@ -7,7 +7,7 @@ use std::fmt::Display;
 
 use ringkeeper_config::ConfigError;
 use ringkeeper_convert::ConvertError;
-use ringkeeper_server::{IdentityError, Log, ServeError};
+use ringkeeper_server::{DataError, IdentityError, Log, ServeError};
 use ringkeeper_sys::layout::LayoutError;
 use ringkeeper_sys::outln;
 use serde_json::{Value, json};
@@ -193,13 +193,13 @@ impl From<ConfigError> for CommandError {
 
 impl From<ConvertError> for CommandError {
     fn from(error: ConvertError) -> CommandError {
-        CommandError::from_server(&error).or_code(error.code()).with_exit_code(3)
+        CommandError::new(error.code(), &error).with_exit_code(3)
     }
 }
 
 impl From<ServeError> for CommandError {
     fn from(error: ServeError) -> CommandError {
-        CommandError::from_server(&error).or_code(error.code()).with_exit_code(error.exit_code())
+        CommandError::new(error.code(), &error).with_exit_code(error.exit_code())
     }
 }
 
@@ -211,13 +211,19 @@ impl From<ringkeeper_history::Error> for CommandError {
 
 impl From<LayoutError> for CommandError {
     fn from(error: LayoutError) -> CommandError {
-        CommandError::from_server(error)
+        CommandError::new(error.code(), &error)
     }
 }
 
 impl From<IdentityError> for CommandError {
     fn from(error: IdentityError) -> CommandError {
-        CommandError::from_server(error)
+        DataError::from(error).into()
+    }
+}
+
+impl From<DataError> for CommandError {
+    fn from(DataError { message, code }: DataError) -> CommandError {
+        CommandError { code: code.map(Into::into), ..message.into() }
     }
 }
 

@@ -1,18 +1,5 @@
-//! Message fragments that ringkeeper's commands match as text. The code that writes a message and the code that matches
-//! it use the same constant.
-
-/// Begins the message of a failed restore that has left the data as it was.
-pub const NOT_RESTORED: &str = "Nothing was changed";
-/// Begins with [`NOT_RESTORED`].
-pub const NOT_RESTORED_WITHOUT_LEADER: &str = "Nothing was changed: this server has stopped leading";
-/// These three begin with [`NOT_RESTORED`] too. They end a restore that has been waiting for sessions to expire.
-pub const NOT_RESTORED_WHILE_EVICTING: &str = "Nothing was changed, except that sessions with ephemeral znodes may have \
-                                               expired: this server has stopped leading. Repeat the restore";
-pub const NOT_RESTORED_WITH_HOLDERS: &str = "Nothing was changed, except that sessions with ephemeral znodes may have \
-                                             expired: not all of them have expired in time. Repeat the restore";
-pub const NOT_RESTORED_WITHOUT_CALLER: &str = "Nothing was changed, except that sessions with ephemeral znodes may have \
-                                               expired: the caller has closed its side of the connection. Repeat the \
-                                               restore, and keep the connection open";
+//! The lines of `srvr` that the commands look for. Members of another release write and read them too, so their words
+//! must not change.
 
 // The public types `Malformed` and `SnapshotError` give a cause only as a string.
 pub const FIELD_TOO_LONG: &str = "a field is longer than jute.maxbuffer can allow on this link";
@@ -22,9 +9,6 @@ pub const CANNOT_DIAL: &str = "Cannot dial: server ";
 
 /// Begins a line in `srvr` about a member whose certificate keeps host name verification from beginning.
 pub const NAMES_UNVERIFIED: &str = "Host names are not verified: ";
-
-// The public type `ElectionReport` gives a cause only as a string.
-pub const PLANNED_HANDOVER: &str = "a planned hand-over";
 
 /// Begins a line of `srvr` about failing SASL logins or Kerberos tickets.
 pub const LOGIN_PROBLEM: &str = "Login problem: ";

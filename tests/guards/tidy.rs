@@ -331,15 +331,6 @@ fn standard_output_has_one_writer() {
     assert!(broken.is_empty(), "use ringkeeper_sys::output:\n{}", broken.join("\n"));
 }
 
-/// The released `ElectionReport` gives a cause only as a string, and a script cannot import the constant.
-#[test]
-fn the_console_and_the_server_have_the_same_words_for_a_restore() {
-    let read = |file: &str| fs::read_to_string(src().join(file)).unwrap();
-    let server = read("machines/replica/member/election/diagnostics.rs");
-    let words = server.lines().find(|line| line.starts_with("const RESTORED")).unwrap().split('"').nth(1).unwrap();
-    assert!(read("console/assets/timeline.js").contains(&format!("cause === '{words}'")));
-}
-
 /// Inside a crate: the files of a folder name none of these modules.
 const APART: &[(&str, &[&str])] = &[
     ("wire/base", &["codec"]),

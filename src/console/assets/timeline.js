@@ -8,9 +8,9 @@ import { Badge, Card, Empty } from './parts.js';
 /** @typedef {{ at: number, tone: string, title: string, detail: string, members: (string | undefined)[], epoch?: number }} Entry */
 
 /** @param {Election} it */
-function outcome({ leader, former, cause }) {
+function outcome({ leader, former, is_restore }) {
   if (!leader) return 'An election is going on';
-  if (cause === 'a backup was restored') return `A backup was restored at member ${leader}`;
+  if (is_restore) return `A backup was restored at member ${leader}`;
   if (!former) return `Member ${leader} leads`;
   return former === leader ? `Member ${leader} stayed the leader` : `Member ${leader} took over from member ${former}`;
 }

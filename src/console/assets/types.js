@@ -15,7 +15,7 @@
  *   version?: string, line?: string, console?: string, zxid?: string, behind?: number, sync_ms?: number, latency_ms?: number,
  *   connections?: number, uptime_ms?: number, executors: Executor[] }} Member
  * @typedef {{ name: string, cpu?: number, connections: number, busy_percent?: number, mailbox_wait_us?: number }} Executor
- * @typedef {{ began: number, cause: string, former?: string, leader?: string, epoch?: number, took_ms?: number }} Election
+ * @typedef {{ began: number, cause: string, is_restore: boolean, former?: string, leader?: string, epoch?: number, took_ms?: number }} Election
  * @typedef {{ at: number, kind: 'down' | 'up' | 'added' | 'changed' | 'removed', member: string, line?: string, is_exact: boolean,
  *   before_epoch?: number }} MemberEvent
  * @typedef {{

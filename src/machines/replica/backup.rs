@@ -6,11 +6,33 @@ use ringkeeper_state::tree::{Tree, looks_like_ttl};
 use ringkeeper_wire::base::{Epoch, Now, SessionId, WallMs, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_wire::phrases::NOT_RESTORED_WITHOUT_CALLER;
 
 use super::core::{EndAt, RecoveryPoints, Restore};
 use super::restored_epoch::EPOCH_MAX;
 use super::{Effects, Replica, State};
+
+/// Why a restore that had begun has not succeeded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum RestoreFailure {
+    #[error("Nothing was changed: this server has stopped leading")]
+    StoppedLeading,
+    #[error("{ONLY_SESSIONS}: this server has stopped leading. Repeat the restore")]
+    StoppedLeadingWhileEvicting,
+    #[error("{ONLY_SESSIONS}: not all of them have expired in time. Repeat the restore")]
+    SessionsRemain,
+    #[error(
+        "{ONLY_SESSIONS}: the caller has closed its side of the connection. Repeat the restore, and keep the connection open"
+    )]
+    CallerLeft,
+    /// The backup was proposed, so it may still commit.
+    #[error(
+        "The leader has lost its quorum. The next leader decides whether the ensemble has the old data or the backup; \
+         send the snapshot again to the new leader"
+    )]
+    OutcomeUnknown,
+}
+
+const ONLY_SESSIONS: &str = "Nothing was changed, except that sessions with ephemeral znodes may have expired";
 
 /// Identifies the snapshot that [`Replica::snapshot_outcome`] waits for.
 #[derive(Clone, Copy, Debug)]
@@ -171,12 +193,12 @@ impl Replica {
     pub fn cancel_restore(&mut self) {
         if matches!(self.core.restore, Restore::Evicting(..)) {
             tracing::info!("the restore is cancelled, because its caller has disconnected");
-            self.core.end_restore(Err(NOT_RESTORED_WITHOUT_CALLER));
+            self.core.end_restore(Err(RestoreFailure::CallerLeft));
         }
     }
 
     /// How the last restore has ended; `None` while it is under way.
-    pub fn restore_outcome(&self) -> Option<Result<Zxid, &'static str>> {
+    pub fn restore_outcome(&self) -> Option<Result<Zxid, RestoreFailure>> {
         match self.core.restore {
             Restore::Over(outcome) => outcome,
             _ => None,

@@ -33,7 +33,7 @@ use core::Core;
 pub use core::{EndAt, RecoveryPoints, StartTimes, TreeLimit};
 pub use restored_epoch::{prepared_zxid, restored_epoch};
 
-pub use backup::{RestoreLimits, SnapshotTicket};
+pub use backup::{RestoreFailure, RestoreLimits, SnapshotTicket};
 pub use boot::{Booted, boot};
 pub use effects::{Effects, Halt, ReadEffect, ReadNews, Reload};
 pub use end_session::{Ending, HolderWait};

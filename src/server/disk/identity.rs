@@ -42,7 +42,7 @@ pub enum IdentityError {
     /// The two directories have different identities.
     #[error(
         "{snapshots} has the identity {one}, but {journal} has {other}: one of them belongs to another server. Mount \
-         the right volume; nothing was changed [RK2005]"
+         the right volume; nothing was changed"
     )]
     TwoEnsembles { snapshots: PathBuf, one: EnsembleId, journal: PathBuf, other: EnsembleId },
     /// A standalone server has found a member's data.
@@ -50,21 +50,27 @@ pub enum IdentityError {
         "{folder} has the data of a member of an ensemble, but the configuration lists no other servers. A \
          standalone server would accept writes that the ensemble never sees. Put the server.N lines back, or run \
          `ringkeeper detach` \
-         to make this server standalone permanently [RK2006]"
+         to make this server standalone permanently"
     )]
     MembersData { folder: PathBuf },
     /// The data's list of servers, of this version, has no server in common with the configuration.
     #[error(
         "the data has a list of servers (version {disowned:x}) that shares no server with the configuration, so two \
          ensembles might accept writes. Start with the ensemble's present list (`ringkeeper inspect` shows it), or \
-         run `ringkeeper detach` to make these servers a separate ensemble [RK2007]"
+         run `ringkeeper detach` to make these servers a separate ensemble"
     )]
     DisownedList { disowned: i64 },
 }
 
-impl From<IdentityError> for String {
-    fn from(error: IdentityError) -> String {
-        error.to_string()
+impl IdentityError {
+    /// The code that the manual explains. A file that cannot be read has none of its own.
+    pub fn code(&self) -> Option<&'static str> {
+        match self {
+            IdentityError::Unreadable { .. } | IdentityError::NotesUnreadable(_) => None,
+            IdentityError::TwoEnsembles { .. } => Some("RK2005"),
+            IdentityError::MembersData { .. } => Some("RK2006"),
+            IdentityError::DisownedList { .. } => Some("RK2007"),
+        }
     }
 }
 

@@ -132,7 +132,7 @@ impl LossMonitor {
                 if let Some((folder, what)) = self.detect_loss() {
                     let why = format!("{what} under the running server, so further writes would be lost");
                     tracing::error!(code = "RK2012", "{why}");
-                    stop.halt_for_cause(format!("{why}. Put the files back, or restore a backup [RK2012]"));
+                    stop.halt_for_lost_data(format!("{why}. Put the files back, or restore a backup"));
                     return write_loss_flag(folder, &why);
                 } else if is_last {
                     return;

@@ -33,6 +33,13 @@ pub enum Phase {
     Halted,
 }
 
+/// Why the server cannot go on.
+#[derive(Clone, Debug)]
+pub enum HaltReason {
+    Failure(String),
+    DataLost(String),
+}
+
 /// Shared by all executors and the thread that waits for signals.
 pub struct Stop {
     phase: AtomicU8,
@@ -40,7 +47,7 @@ pub struct Stop {
     active_shards: AtomicUsize,
     running_executors: AtomicUsize,
     wakes: Vec<Arc<Wake>>,
-    halt_reason: Mutex<Option<String>>,
+    halt_reason: Mutex<Option<HaltReason>>,
     /// Rung when clients are served, when the server halts, and when its last executor ends.
     pub bell: Bell,
 }
@@ -82,18 +89,23 @@ impl Stop {
 
     /// The server cannot go on. If there are several reasons, the first one is reported.
     pub fn halt(&self, halt_reason: String) {
-        self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(halt_reason);
+        self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(HaltReason::Failure(halt_reason));
         self.enter(Phase::Halted);
         self.bell.ring();
     }
 
-    /// Like [`Stop::halt`], for a root cause. It replaces any earlier reason.
-    pub fn halt_for_cause(&self, halt_reason: String) {
-        *self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner) = Some(halt_reason.clone());
+    /// Like [`Stop::halt`], when files have vanished. That is a root cause, so it replaces any earlier reason.
+    pub fn halt_for_lost_data(&self, halt_reason: String) {
+        *self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(HaltReason::DataLost(halt_reason.clone()));
         self.halt(halt_reason);
     }
 
     pub fn why(&self) -> Option<String> {
+        self.halt_reason().map(|(HaltReason::Failure(why) | HaltReason::DataLost(why))| why)
+    }
+
+    pub fn halt_reason(&self) -> Option<HaltReason> {
         self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -19,7 +19,7 @@ use ringkeeper_wire::base::{Instant, Now, Zxid};
 
 use super::affinity::Background;
 use super::certificates::Certificates;
-use super::directories::DirectoryState;
+use super::directories::{DataError, DirectoryState};
 use super::ensemble::peer_setup;
 use super::host::{Gauge, Host, user_name};
 use super::log::Log;
@@ -113,7 +113,7 @@ fn boot_and_serve(
         setup,
         |dirs, now| {
             // Start threads only now that the stop signals are blocked, so that no thread receives them.
-            audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string()))?;
+            audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string().into()))?;
             http::start(config, auth_rules(&config.auth), &machines, &list_words, &effective, &bounds)?;
             if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on)
                 && let Err(error) =
@@ -267,10 +267,13 @@ fn require_directories(config: &Config) -> Result<(), ServeError> {
         .find(|(directory, _)| !journal.datadir_autocreate && !directory.is_dir());
     match missing {
         None => Ok(()),
-        Some((directory, key)) => Err(ServeError::Boot(format!(
-            "{key} {} does not exist and datadir.autocreate=false: create it, or mount the disk it is on",
-            directory.display()
-        ))),
+        Some((directory, key)) => Err(ServeError::Boot(
+            format!(
+                "{key} {} does not exist and datadir.autocreate=false: create it, or mount the disk it is on",
+                directory.display()
+            )
+            .into(),
+        )),
     }
 }
 
@@ -311,7 +314,7 @@ fn boot(
     shard_count: u16,
     shard_settings: impl Fn(u16) -> shard::Settings,
     now: Now,
-) -> Result<Booted, String> {
+) -> Result<Booted, DataError> {
     let mut settings = replica_settings(config, shard_count);
     // A member with an empty disk may vote only if it is new. The file `initialize` says that it is. Signs of earlier
     // data override that below.

@@ -4,12 +4,46 @@ use std::path::PathBuf;
 
 use ringkeeper_config::Config;
 use ringkeeper_convert::beside::{self, Beside};
-use ringkeeper_sys::layout::{self, Contents, HOW_TO_MOVE};
+use ringkeeper_sys::layout::{self, Contents, HOW_TO_MOVE, LayoutError};
 use ringkeeper_wire::base::Zxid;
 
 use crate::disk::advice::error_with_advice;
 use crate::disk::files::DataDirs;
-use crate::disk::{identity, loss_monitor};
+use crate::disk::identity::{self, IdentityError};
+use crate::disk::loss_monitor;
+
+/// Why a server cannot start on its data.
+#[derive(Debug)]
+pub struct DataError {
+    /// Names the file, and says what to do.
+    pub message: String,
+    /// `None` if the manual has no code for this very cause.
+    pub code: Option<&'static str>,
+}
+
+impl DataError {
+    fn new(code: &'static str, message: String) -> DataError {
+        DataError { message, code: Some(code) }
+    }
+}
+
+impl From<String> for DataError {
+    fn from(message: String) -> DataError {
+        DataError { message, code: None }
+    }
+}
+
+impl From<LayoutError> for DataError {
+    fn from(error: LayoutError) -> DataError {
+        DataError::new(error.code(), error.to_string())
+    }
+}
+
+impl From<IdentityError> for DataError {
+    fn from(error: IdentityError) -> DataError {
+        DataError { message: error.to_string(), code: error.code() }
+    }
+}
 
 /// The state of the directories of a server that may start.
 pub(super) struct DirectoryState {
@@ -22,8 +56,8 @@ pub(super) struct DirectoryState {
     loss_flags: Vec<PathBuf>,
 }
 
-/// Checks whether a server would start on its directories. The error gives advice and ends with its RK code.
-pub fn check_directories(config: &Config) -> Result<(), String> {
+/// Checks whether a server would start on its directories.
+pub fn check_directories(config: &Config) -> Result<(), DataError> {
     DirectoryState::in_directories(config)?;
     // A real start checks more by reading the data, which the user who runs `check-config` may not be allowed to do.
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
@@ -33,17 +67,20 @@ pub fn check_directories(config: &Config) -> Result<(), String> {
     // The progress files name the last segment written. It must exist on a standalone server, which cannot fetch lost
     // data from a leader.
     match progress_files.iter().find(|progress| Some(&progress.segment) > segments.last()) {
-        Some(progress) => Err(format!(
-            "the journal is missing or incomplete: {} has no {} [RK2002]",
-            dirs.journal_folder().display(),
-            progress.segment.file_name()
+        Some(progress) => Err(DataError::new(
+            "RK2002",
+            format!(
+                "the journal is missing or incomplete: {} has no {}",
+                dirs.journal_folder().display(),
+                progress.segment.file_name()
+            ),
         )),
-        None => identity::read_for_standalone(&dirs).map(drop).map_err(String::from),
+        None => identity::read_for_standalone(&dirs).map(drop).map_err(DataError::from),
     }
 }
 
 impl DirectoryState {
-    pub(super) fn in_directories(config: &Config) -> Result<DirectoryState, String> {
+    pub(super) fn in_directories(config: &Config) -> Result<DirectoryState, DataError> {
         let (data_dir, log_dir) = (&config.journal.data_dir, &config.journal.data_log_dir);
         let dirs = DataDirs::new(data_dir, log_dir);
         layout::check_roles(data_dir, log_dir)?;
@@ -58,19 +95,25 @@ impl DirectoryState {
         };
         let is_standalone = config.ensemble.is_none();
         match (found.apache, found.loss_flags.first()) {
-            (Beside::Newer(zxid), _) => Err(beside::newer_text(data_dir, zxid)),
-            (Beside::Alone(_), _) if is_standalone => Err(format!(
-                "the data in {0} is Apache ZooKeeper's, and must be converted first: run `ringkeeper import {0} \
-                 --apache-log-dir {1} --data-dir {0} --data-log-dir {1}` [RK1603]",
-                data_dir.display(),
-                log_dir.display()
+            (Beside::Newer(zxid), _) => Err(DataError::new(beside::NEWER_CODE, beside::newer_text(data_dir, zxid))),
+            (Beside::Alone(_), _) if is_standalone => Err(DataError::new(
+                "RK1603",
+                format!(
+                    "the data in {0} is Apache ZooKeeper's, and must be converted first: run `ringkeeper import {0} \
+                 --apache-log-dir {1} --data-dir {0} --data-log-dir {1}`",
+                    data_dir.display(),
+                    log_dir.display()
+                ),
             )),
             // A standalone server cannot fetch vanished data from a leader, so it must not start. An unreadable
             // directory proves no loss: the user who runs `check-config` may just lack permission.
-            (_, Some(mark)) if is_standalone && !found.has_data && !is_unreadable(&dirs) => Err(format!(
-                "data vanished under a running server, and is still missing. Put it back, or import a backup. \
-                 To go on without it, delete {} [RK2013]",
-                mark.display()
+            (_, Some(mark)) if is_standalone && !found.has_data && !is_unreadable(&dirs) => Err(DataError::new(
+                "RK2013",
+                format!(
+                    "data vanished under a running server, and is still missing. Put it back, or import a backup. \
+                 To go on without it, delete {}",
+                    mark.display()
+                ),
             )),
             _ => Ok(found),
         }
@@ -124,15 +167,20 @@ fn is_unreadable(dirs: &DataDirs) -> bool {
 }
 
 /// Errors: `dataLogDir` was dropped or changed, and the journal is still where it was.
-fn refuse_journal_left_behind(dirs: &DataDirs) -> Result<(), String> {
+fn refuse_journal_left_behind(dirs: &DataDirs) -> Result<(), DataError> {
     let named = dirs.segment_in_progress_file().ok().flatten();
     match named.as_ref().and_then(|segment| segment.parent()) {
-        Some(former) if Contents::of(former).journal && !Contents::of(dirs.journal_folder()).journal => Err(format!(
-            "the journal is in {0}, and not in {1}: set dataLogDir to the directory above {0}, or move the files {0}/journal.* \
-             to {1}/ (create it). {HOW_TO_MOVE} [RK2010]",
-            former.display(),
-            dirs.journal_folder().display()
-        )),
+        Some(former) if Contents::of(former).journal && !Contents::of(dirs.journal_folder()).journal => {
+            Err(DataError::new(
+                "RK2010",
+                format!(
+                    "the journal is in {0}, and not in {1}: set dataLogDir to the directory above {0}, or move the files {0}/journal.* \
+             to {1}/ (create it). {HOW_TO_MOVE}",
+                    former.display(),
+                    dirs.journal_folder().display()
+                ),
+            ))
+        }
         _ => Ok(()),
     }
 }

@@ -15,7 +15,7 @@ use crate::peers::host_names::HostNames;
 use crate::peers::{Allowed, PeerPorts, PeerTlsSettings, RebindSetup};
 
 /// The settings of a member's replica; `None` for a standalone server.
-pub(crate) fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
+pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
     let ensemble = config.ensemble.as_ref()?;
     let quorum = &config.quorum;
     let ticks = |ticks: u32| u64::from(ticks);

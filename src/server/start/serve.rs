@@ -18,6 +18,7 @@ use ringkeeper_wire::base::{Now, Throttle, limits};
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::descriptors;
+use super::directories::DataError;
 use super::heap::Trimmer;
 use super::host::{Board, Host};
 use super::signals::{StopSignals, Woken};
@@ -41,7 +42,7 @@ use crate::executor::kerberos;
 use crate::executor::mailbox::{Route, mailbox};
 use crate::executor::meter::Meter;
 use crate::executor::placement::{self, Place};
-use crate::executor::stop::{Phase, Stop};
+use crate::executor::stop::{HaltReason, Phase, Stop};
 use crate::executor::wake::Wake;
 use crate::peers::{
     self, Allowed, Allowlist, BindError, PeerListen, PeerTlsSettings, Peers, RETRY_PAUSE_MS, TlsHandshaker, Unbound,
@@ -143,16 +144,26 @@ pub enum ServeError {
     Tls(String),
     /// Clients could not log in; the text names what is missing.
     Login(String),
-    /// The data could not be read; the text names the file.
-    Boot(String),
+    Boot(DataError),
     /// An executor could not start.
     Start(String),
     /// The server stopped itself: its disk failed.
     Halted(String),
+    /// The server stopped itself: its files vanished.
+    DataLost(String),
     /// The orderly stop hung; whatever was acknowledged is on disk.
     StopTimedOut,
     /// A second signal during the orderly stop; whatever was acknowledged is on disk.
     StopInterrupted,
+}
+
+impl From<HaltReason> for ServeError {
+    fn from(reason: HaltReason) -> ServeError {
+        match reason {
+            HaltReason::Failure(why) => ServeError::Halted(why),
+            HaltReason::DataLost(why) => ServeError::DataLost(why),
+        }
+    }
 }
 
 impl ServeError {
@@ -167,7 +178,8 @@ impl ServeError {
             ServeError::Start(_) => "RK1303",
             ServeError::StopTimedOut | ServeError::StopInterrupted => "RK1304",
             ServeError::Lock(_) => "RK2001",
-            ServeError::Boot(_) => "RK2002",
+            ServeError::Boot(error) => error.code.unwrap_or("RK2002"),
+            ServeError::DataLost(_) => "RK2012",
             ServeError::Halted(_) => "RK2003",
         }
     }
@@ -208,11 +220,10 @@ impl fmt::Display for ServeError {
                 )
             }
             ServeError::Lock(error) => error.fmt(f),
-            ServeError::Tls(what) | ServeError::Login(what) | ServeError::Boot(what) | ServeError::Start(what) => {
-                f.write_str(what)
-            }
+            ServeError::Tls(what) | ServeError::Login(what) | ServeError::Start(what) => f.write_str(what),
             ServeError::Http(what) => f.write_str(what),
-            ServeError::Halted(why) => write!(f, "the server stopped: {why}"),
+            ServeError::Boot(error) => f.write_str(&error.message),
+            ServeError::Halted(why) | ServeError::DataLost(why) => write!(f, "the server stopped: {why}"),
             ServeError::StopTimedOut => {
                 write!(f, "the orderly stop took longer than {} s and was aborted", STOP_TIMEOUT_MS / 1000)
             }
@@ -309,7 +320,7 @@ pub(super) fn serve(
         unlock(std::mem::ManuallyDrop::into_inner(lock));
     }
     // The monitor's last check may have found the cause of a halt.
-    stop.why().map_or(ended, |why| Err(ServeError::Halted(why))).inspect(|()| tracing::info!("stopped"))
+    stop.halt_reason().map_or(ended, |halt| Err(halt.into())).inspect(|()| tracing::info!("stopped"))
 }
 
 /// Hands out the senders of calls to the replica and to each shard.
@@ -429,8 +440,8 @@ fn wait_for_end(
             on_serving();
         }
     }
-    match stop.why() {
-        Some(why) => Err(ServeError::Halted(why)),
+    match stop.halt_reason() {
+        Some(halt) => Err(halt.into()),
         None => Ok(()),
     }
 }

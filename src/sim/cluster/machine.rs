@@ -5,7 +5,9 @@
 
 use std::io::{self, Read};
 
-use ringkeeper_machines::replica::{self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, ReadNews, Replica};
+use ringkeeper_machines::replica::{
+    self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, ReadNews, Replica, RestoreFailure,
+};
 use ringkeeper_state::journal::{DiskNews, JournalProgress, SegmentId};
 use ringkeeper_state::mail::{SurveyKind, ToReplica};
 use ringkeeper_state::room::Room;
@@ -109,7 +111,7 @@ pub trait Machine: Sized {
         false
     }
     /// The zxid or error of the last restore, once it has ended.
-    fn restore_outcome(&self) -> Option<Result<Zxid, &'static str>> {
+    fn restore_outcome(&self) -> Option<Result<Zxid, RestoreFailure>> {
         None
     }
 }
@@ -247,7 +249,7 @@ impl Machine for Replica {
         Replica::restore(self, state, end_at, out).is_ok()
     }
 
-    fn restore_outcome(&self) -> Option<Result<Zxid, &'static str>> {
+    fn restore_outcome(&self) -> Option<Result<Zxid, RestoreFailure>> {
         Replica::restore_outcome(self)
     }
 

@@ -3,7 +3,7 @@
 //! A restore must be all or nothing (invariant 54). It gets a zxid, and is committed or truncated like any other
 //! proposal. All checks of disks, packets and clients therefore apply to it.
 
-use ringkeeper_machines::replica::{Effects, EndAt, Inventory, State, rebuild, tree_rules};
+use ringkeeper_machines::replica::{Effects, EndAt, Inventory, RestoreFailure, State, rebuild, tree_rules};
 use ringkeeper_state::journal::DiskEffect;
 
 use super::Sabotage;
@@ -120,9 +120,7 @@ impl<M: Machine> Cluster<M> {
             }
             // Any error is fine if nothing was proposed. A proposed restore may still commit, so its error must not
             // claim that nothing was restored.
-            (Err(why), proposed) if proposed.is_none() || !why.starts_with(ringkeeper_wire::phrases::NOT_RESTORED) => {
-                Ok(())
-            }
+            (Err(why), proposed) if proposed.is_none() || why == RestoreFailure::OutcomeUnknown => Ok(()),
             (reported, proposed) => {
                 Err(violation!([54], "a restore ends with {reported:?}, and proposed {proposed:x?}"))
             }

@@ -22,8 +22,9 @@ pub use lease::Lease;
 pub use slow::{STAGES, Slow, SlowRequestFacts};
 pub use spread::Spread;
 pub use survey::{
-    ConnReport, Elected, ElectionReport, HostFacts, LeadingReport, LearnerState, MemberReport, MissingWrites,
-    ObserverLink, QuotaReport, ReplicaReport, Report, SetAsideData, ShardReport, Sizes, SurveyKind, TreeReport,
+    ConnReport, Elected, ElectionKind, ElectionReport, HostFacts, LeadingReport, LearnerState, MemberReport,
+    MissingWrites, ObserverLink, QuotaReport, ReplicaReport, Report, SetAsideData, ShardReport, Sizes, SurveyKind,
+    TreeReport,
 };
 pub use to_replica::{Connect, Submit, ToReplica};
 pub use to_shard::{Answer, AnswerKind, Body, Changes, Entry, Past, Service, ToShard, written};

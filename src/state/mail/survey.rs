@@ -327,10 +327,19 @@ pub struct ElectionReport {
     pub began: WallMs,
     /// Why this member's role ended.
     pub cause: Box<str>,
+    pub kind: ElectionKind,
     /// The leader until then.
     pub former: Option<ServerId>,
     /// `None` while the election goes on.
     pub elected: Option<Elected>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ElectionKind {
+    /// The server has started, or has lost its role.
+    Unplanned,
+    Handover,
+    Restore,
 }
 
 /// The result of an election.

@@ -121,7 +121,7 @@ fn configure(variables: &mut Environment<'_>) -> Outcome<(Layout, Written, Vec<S
     let id = variables.server_id(&layout::host_name())?;
     let (mut generated, flags) = (Written::default(), variables.kafka_flags());
     if let Layout::Written(places, _) = &layout {
-        check_roles(&places.data, &places.journal).map_err(|error| ConvertError::Refused(error.to_string()))?;
+        check_roles(&places.data, &places.journal).map_err(ConvertError::Layout)?;
         generated = Written::of(variables, places)?;
         generated.secrets.iter().try_for_each(|(file, text)| write(file, text.as_bytes(), 0o600))?;
         write(&zoo_cfg, &generated.zoo_cfg(&read(&zoo_cfg)?.unwrap_or_default()), 0o600)?;

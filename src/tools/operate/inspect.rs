@@ -106,7 +106,7 @@ fn print(args: &InspectArgs, out: &mut LineWriter) -> Outcome {
     }
     // The directory may hold both products' files. Warn if Apache's have newer transactions.
     if let Beside::Newer(zxid) = beside::compare_histories(&disk.data_dir, &disk.log_dir, Some(&disk.dirs())) {
-        contents.remarks.push(beside::newer_text(&disk.data_dir, zxid));
+        contents.remarks.push(format!("{} [{}]", beside::newer_text(&disk.data_dir, zxid), beside::NEWER_CODE));
     }
     if args.znodes.is_some() {
         contents.remarks.iter().for_each(|remark| errln!("note: {remark}"));

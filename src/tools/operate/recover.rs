@@ -68,7 +68,7 @@ fn run(args: &RecoverArgs) -> Outcome {
         CommandError::new("RK6003", "this is a standalone server, which has no quorum to lose")
             .about(args.zoo_cfg.display())
     })?;
-    check_directories(&config).map_err(CommandError::from_server)?;
+    check_directories(&config)?;
     let disk = Disk::find(&config.journal.data_dir, &config.journal.data_log_dir)?;
     disk.check_stopped()?;
     check_stopped([settings.own()])?;

@@ -12,16 +12,15 @@ use ringkeeper_state::mail::{AnswerKind, Changes, Service, Submit, ToShard};
 use ringkeeper_wire::base::{Epoch, Instant, Now, SessionId, ShardId, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_wire::phrases::NOT_RESTORED_WITH_HOLDERS;
 
 use super::{Core, EvictedFor, asks_for_ephemeral};
-use crate::replica::Effects;
 use crate::replica::recovery::State;
 use crate::replica::restored_epoch::epoch_after_prepared;
+use crate::replica::{Effects, RestoreFailure};
 
 pub(crate) enum Restore {
     /// No restore is running. Holds the outcome of the last restore, if any.
-    Over(Option<Result<Zxid, &'static str>>),
+    Over(Option<Result<Zxid, RestoreFailure>>),
     /// The backup waits until the sessions that own ephemeral znodes have expired, at most until this expiry time. Other
     /// clients are still served.
     Evicting(Box<State>, Instant),
@@ -76,7 +75,7 @@ impl Core {
             return true;
         }
         if self.sessions.clock.now() > deadline || self.storage.failed {
-            self.end_restore(Err(NOT_RESTORED_WITH_HOLDERS));
+            self.end_restore(Err(RestoreFailure::SessionsRemain));
             return false;
         }
         let connected = self.holders().filter(|session| !self.sessions.evicted.contains_key(session));
@@ -102,7 +101,7 @@ impl Core {
     }
 
     /// Records the outcome of a restore. If it has failed, the clients that it has evicted may return.
-    pub(crate) fn end_restore(&mut self, outcome: Result<Zxid, &'static str>) {
+    pub(crate) fn end_restore(&mut self, outcome: Result<Zxid, RestoreFailure>) {
         self.restore = Restore::Over(Some(outcome));
         self.sessions.evicted.retain(|_, eviction| !matches!(eviction.cause, EvictedFor::Restore));
     }

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use ringkeeper_state::mail::metrics::Basic;
-use ringkeeper_state::mail::{Elected, ElectionReport};
+use ringkeeper_state::mail::{Elected, ElectionKind, ElectionReport};
 use ringkeeper_wire::base::{Epoch, Instant, Now, PeerAddress, ServerId, WallMs};
-use ringkeeper_wire::phrases::PLANNED_HANDOVER;
 use ringkeeper_zab::View;
 
 use super::stalls::DiskStalls;
@@ -68,7 +67,7 @@ impl Diagnostics {
     }
 
     pub(crate) fn on_restored(&mut self, now: Now) {
-        self.timeline.on_lost(RESTORED, now);
+        self.timeline.current_election(RESTORED, ElectionKind::Restore, now.wall);
     }
 
     /// Call when a snapshot arrives from `leader`. If the last election is finished and chose that same leader, this
@@ -209,27 +208,30 @@ struct Timeline(Arc<Vec<ElectionReport>>);
 impl Timeline {
     /// The role has ended. If no epoch has begun since the last such end, this is still the same election.
     fn on_lost(&mut self, cause: &str, now: Now) {
-        self.current_election(cause, now.wall);
+        self.current_election(cause, ElectionKind::Unplanned, now.wall);
     }
 
     /// An epoch has begun for this member, which was without a role for `idle_ms`.
     fn on_epoch(&mut self, epoch: Epoch, leader: ServerId, idle_ms: u64, now: Now) {
         // If `on_lost` has already recorded this election, the cause given there stays, and `cause` is ignored.
-        let cause = if self.0.is_empty() { "this server started" } else { PLANNED_HANDOVER };
-        let election = self.current_election(cause, WallMs(now.wall.0.saturating_sub_unsigned(idle_ms)));
+        let (cause, kind) = match self.0.is_empty() {
+            true => ("this server started", ElectionKind::Unplanned),
+            false => ("a planned hand-over", ElectionKind::Handover),
+        };
+        let election = self.current_election(cause, kind, WallMs(now.wall.0.saturating_sub_unsigned(idle_ms)));
         let took_ms = now.wall.0.saturating_sub(election.began.0).max(0) as u64;
         election.elected = Some(Elected { epoch: epoch.0, leader, took_ms });
     }
 
     /// The election that is going on. If there is none, one begins.
-    fn current_election(&mut self, cause: &str, began: WallMs) -> &mut ElectionReport {
+    fn current_election(&mut self, cause: &str, kind: ElectionKind, began: WallMs) -> &mut ElectionReport {
         let elections = Arc::make_mut(&mut self.0);
         if elections.last().is_none_or(|last| last.elected.is_some()) {
             let former = elections.last().and_then(|last| last.elected).map(|elected| elected.leader);
             if elections.len() == ELECTIONS_KEPT {
                 elections.remove(0);
             }
-            elections.push(ElectionReport { began, cause: cause.into(), former, elected: None });
+            elections.push(ElectionReport { began, cause: cause.into(), kind, former, elected: None });
         }
         elections.last_mut().expect("one is open")
     }
@@ -249,8 +251,18 @@ mod tests {
         timeline.on_epoch(Epoch(2), ServerId(2), 30, at(180));
         let elected = Some(Elected { epoch: 2, leader: ServerId(2), took_ms: 80 });
         let cause = "the leader is gone".into();
-        assert_eq!(timeline.0[1..], [ElectionReport { began: WallMs(100), cause, former: Some(ServerId(3)), elected }]);
+        assert_eq!(
+            timeline.0[1..],
+            [ElectionReport {
+                began: WallMs(100),
+                cause,
+                kind: ElectionKind::Unplanned,
+                former: Some(ServerId(3)),
+                elected
+            }]
+        );
         (3..200).for_each(|epoch| timeline.on_epoch(Epoch(epoch), ServerId(2), 1, at(200)));
         assert_eq!((timeline.0.len(), &*timeline.0[0].cause), (ELECTIONS_KEPT, "a planned hand-over"));
+        assert_eq!(timeline.0[0].kind, ElectionKind::Handover);
     }
 }

@@ -14,6 +14,7 @@ use ringkeeper_state::mail::Service;
 use ringkeeper_wire::base::Epoch;
 
 use super::plan::EpochChange;
+use crate::replica::RestoreFailure;
 use crate::replica::core::{Core, Restore};
 use crate::replica::member::Member;
 use crate::replica::member::events::Context;
@@ -28,17 +29,15 @@ pub(super) fn needs_new_epoch(role: &Role, core: &Core) -> bool {
 /// Ends the restore that is under way, if it has succeeded or has lost its leader.
 #[cold]
 pub(super) fn note_outcome(role: &Role, epoch_change: &EpochChange, core: &mut Core) {
-    const UNKNOWN: &str = "The leader has lost its quorum. The next leader decides whether the ensemble has the old \
-                           data or the backup; send the snapshot again to the new leader";
     let is_between_epochs = epoch_change.is_planned() && !role.is_in_epoch();
     let keeps_leading = role.leads() || is_between_epochs;
     let is_ending_own_epoch = role.leads() && epoch_change.is_planned();
     let outcome = match core.restore {
-        Restore::Evicting(..) if !keeps_leading => Err(ringkeeper_wire::phrases::NOT_RESTORED_WHILE_EVICTING),
-        Restore::Waiting(_) if !keeps_leading => Err(ringkeeper_wire::phrases::NOT_RESTORED_WITHOUT_LEADER),
-        Restore::Writing if !is_ending_own_epoch => Err(UNKNOWN),
+        Restore::Evicting(..) if !keeps_leading => Err(RestoreFailure::StoppedLeadingWhileEvicting),
+        Restore::Waiting(_) if !keeps_leading => Err(RestoreFailure::StoppedLeading),
+        Restore::Writing if !is_ending_own_epoch => Err(RestoreFailure::OutcomeUnknown),
         Restore::Spreading(zxid) if role.orders_writes() => Ok(zxid),
-        Restore::Spreading(_) if !keeps_leading => Err(UNKNOWN),
+        Restore::Spreading(_) if !keeps_leading => Err(RestoreFailure::OutcomeUnknown),
         _ => return,
     };
     core.end_restore(outcome);
