@@ -56,7 +56,7 @@ jobs:
         run: find /unused -mindepth 2 -delete && df -hT . /tmp
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # Some tests use earlier releases.
+          fetch-depth: 0 # Some tests use the last release.
           persist-credentials: false
       - run: |
           git config --system --add safe.directory '*'

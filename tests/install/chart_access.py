@@ -48,7 +48,7 @@ def only_the_secret_has_the_hashes():
     for digest in GIVEN["users"]["billing.eu"], GIVEN["subtrees"]["/billing"][1].split(":")[2]:
         expect(digest not in str(objects), "a hash is readable outside the Secret")
     plain = rendered("--set=replicaCount=3,backup.schedule=@daily")
-    same((len(objects), len(plain) + 2), ({it for it in objects.keys() - plain if "Secret" in it}, {mounted(objects), "Secret-access"}))
+    same((len(objects), len(plain) + 1), ({it for it in objects.keys() - plain if "Secret" in it}, {mounted(objects)}))
 
 
 def the_members_get_the_file_and_each_change():
