@@ -16,7 +16,8 @@
 //!   query.rs     threads and memory limits for history queries; purge_throttle.rs slows listings for a purge
 //!
 //!   what the pages show: ensemble, timeline, znodes, search, watchers, locks, clients, holdings, activity, hot_paths,
-//!   charts, past (the history of the znodes), health, refusals, manual
+//!   path_load, charts, past (the history of the znodes), health, refusals, manual
+//!   what their buttons do, besides writes: undo, end_session
 //! ```
 //!
 //! Session ids, server ids and zxids are strings in JSON: a browser's numbers have only 53 bits.

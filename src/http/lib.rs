@@ -13,6 +13,12 @@
 //!   origin.rs         the host name that a request used, and proxies
 //!   machines.rs       queries the replica and the shards on their executor threads
 //!   words.rs          the four-letter words that return long lists
+//!   failure.rs        the error response
+//!
+//!   monitoring: probes, scrape, slow, znode_limits
+//!   backups:    backup, backup_source, transactions, forgetting, pace, rate_limit
+//!   commands:   member, admin_ports, handover, rejoin, end_session, refusals, evidence
+//!   Apache's formatting of JSON: jackson
 //! ```
 //!
 //! The data lives in the replica and the shards. To keep clients from waiting, an executor only copies the requested
