@@ -2,7 +2,7 @@
 //! History queries use it while the member is stopped or has no leader.
 //!
 //! ```text
-//!   "rkcomm" 0 1 | the journal's identity u64 | zxid i64 | crc32c of all before it u32        little-endian
+//!   "rkcomm" 0 1 | the journal's id u64 | zxid i64 | crc32c of all before it u32        little-endian
 //! ```
 //!
 //! A committed transaction stays committed. So an outdated file hides recent changes, but never shows a wrong one.

@@ -6,7 +6,7 @@
 //! unrelated data replaced the member's data. A manifest has this format:
 //!
 //! ```text
-//!   "rkearl" 0 1 | the old journal's identity u64 | its floor u64 | zxid i64 | crc32c of all before it u32
+//!   "rkearl" 0 1 | the old journal's id u64 | its floor u64 | zxid i64 | crc32c of all before it u32
 //! ```
 
 use std::collections::BTreeSet;

@@ -56,7 +56,7 @@ pub use writes::{UnlistedEnds, writes_any};
 #[derive(Clone, Copy)]
 pub struct Source<'a> {
     files: &'a dyn Files,
-    /// The identity of the journal. `floor` is its first segment.
+    /// The id of the journal. `floor` is its first segment.
     journal: u64,
     floor: SegmentId,
     /// The newest zxid to show. It is known to be durable, so a journal that ends earlier is damaged.

@@ -182,7 +182,7 @@ impl<'a> Timeline<'a> {
     pub(crate) fn snapshot_header(&self, snapshot: Zxid) -> Option<SnapshotHead> {
         let head = self.source.files.snapshot_head(snapshot)?;
         let journal_range = self.journals.iter().find(|it| it.floor == head.floor)?;
-        // A snapshot with the journal identity 0 fits any journal.
+        // A snapshot with the journal id 0 fits any journal.
         ([0, journal_range.journal].contains(&head.journal) && snapshot <= journal_range.through).then_some(head)
     }
 

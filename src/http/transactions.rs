@@ -329,7 +329,7 @@ mod tests {
         through: i64,
         bookmark: Option<BatchPosition>,
     ) -> Option<(Vec<i64>, BatchPosition)> {
-        let (journal, segments) = (written.journal.identity(), written.files.keys().copied().collect());
+        let (journal, segments) = (written.journal.id(), written.files.keys().copied().collect());
         let through = Zxid(through);
         let readable = Readable {
             journal,

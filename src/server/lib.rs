@@ -32,6 +32,11 @@
 //! declared.
 //!
 //! Requests, znodes and sessions are handled in `ringkeeper-machines`.
+//!
+//! Words that only this crate uses:
+//!
+//! - *caller*: a peer that has connected to this member.
+//! - *window*: the amount of data that a send queue gives to the network driver at a time.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 

@@ -8,6 +8,11 @@
 //! checks every reply. Invariants are cited by their numbers in `invariants.md`.
 //!
 //! The simulator uses no real sockets, files or clocks.
+//!
+//! Words that only this crate uses:
+//!
+//! - *sabotage*: a bug that is deliberately injected into a simulation run, to prove that the checks detect it.
+//! - *wire*: a simulated connection between two members, in `sim` and in tests.
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -21,6 +21,13 @@
 //! carries out the resulting effects.
 //!
 //! This crate does not interpret transactions, and has no access to the tree, files or sockets.
+//!
+//! Words that only this crate uses:
+//!
+//! - *appointed*: a leader that a member accepts without an election.
+//! - *complete*: a member's record of touches is complete if it has every touch that the leader knows.
+//! - *settling*: a learner that has received NEWLEADER, and waits until all earlier transactions are on its disk.
+//! - *summary*: a learner's whole record of touches, which it sends to a new leader.
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 

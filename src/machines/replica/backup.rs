@@ -154,7 +154,7 @@ impl Replica {
 
     /// Returns the journal's identity, and its segments starting with the segment that would contain `zxid`.
     pub fn journal_from(&self, zxid: Zxid) -> (u64, Vec<ringkeeper_state::journal::SegmentId>) {
-        (self.core.storage.journal.identity(), self.core.storage.journal.segments_from(zxid))
+        (self.core.storage.journal.id(), self.core.storage.journal.segments_from(zxid))
     }
 
     /// Checks that this server can restore a backup now. The error is a message for the operator.

@@ -18,9 +18,9 @@ use super::effects::DiskSettings;
 use super::files::DataDirs;
 use super::new_segment::NewSegment;
 use super::packer::lock_segment_names;
+use super::reusable::ReusableFile;
 use super::room::{SpaceMeter, is_out_of_space};
 use super::set_aside::{SetAside, rename_damaged};
-use super::spare::SpareSegment;
 use super::write_throttle::JournalActivity;
 use crate::executor::helper::News;
 use crate::executor::wake::Wake;
@@ -32,7 +32,7 @@ pub(super) fn add(
     bulk: &mut BulkTasks,
     settings: DiskSettings,
     activity: Arc<JournalActivity>,
-    spare_segment: Arc<SpareSegment>,
+    reusable_file: Arc<ReusableFile>,
     executor: Arc<Wake>,
 ) -> BackgroundDisk {
     bulk.serve(Job::Maintenance, executor, async move |context, mut tasks, results| {
@@ -41,7 +41,7 @@ pub(super) fn add(
             context: context.clone(),
             settings,
             activity,
-            spare_segment,
+            reusable_file,
             results,
             snapshot: None,
             old_data: None,
@@ -65,7 +65,7 @@ struct Worker {
     context: TaskContext,
     settings: DiskSettings,
     activity: Arc<JournalActivity>,
-    spare_segment: Arc<SpareSegment>,
+    reusable_file: Arc<ReusableFile>,
     results: Arc<News<DiskNews>>,
     /// The snapshot that is being written. `None` after a failure, which the replica has been told.
     /// Chunks that were already queued for a failed snapshot are ignored.
@@ -83,9 +83,9 @@ enum OldData {
 
 impl Worker {
     async fn measure(&self, mut meter: SpaceMeter, order: RoomOrder) -> SpaceMeter {
-        let (spare_segment, results) = (self.spare_segment.clone(), self.results.clone());
+        let (reusable_file, results) = (self.reusable_file.clone(), self.results.clone());
         let measure = move || {
-            spare_segment.delete_if_space_is_low();
+            reusable_file.delete_if_space_is_low();
             results.send([DiskNews::Room(RoomNews::Measured(meter.carry_out(order)))]);
             meter
         };
@@ -191,7 +191,7 @@ impl Worker {
         let (path, recycle) = (dirs.segment_path(segment), recycle.map(|old| dirs.segment_path(old)));
         let inode_before = self.with_names_locked(move |dirs| inode(&dirs.segment_path(segment))).await;
         let next = NewSegment { segment, path: path.clone(), bytes, recycle, force_sync: *force_sync };
-        let Err(error) = next.clone().prepare(&self.context, &self.spare_segment, &self.activity).await else {
+        let Err(error) = next.clone().prepare(&self.context, &self.reusable_file, &self.activity).await else {
             return self.results.send([DiskNews::SegmentReady(segment)]);
         };
         if is_out_of_space(&error) && self.with_names_locked(move |dirs| clean_up(dirs, next, inode_before)).await {

@@ -19,7 +19,7 @@ use super::journal_thread::JournalThread;
 use super::loss_monitor::OpenSegment;
 use super::progress::ProgressWriter;
 use super::read_throttle::ReadThrottle;
-use super::spare::SpareSegment;
+use super::reusable::ReusableFile;
 use super::write_throttle::JournalActivity;
 use super::{packer, snapshot_check};
 use crate::executor::helper::Helper;
@@ -68,11 +68,11 @@ impl DiskPort {
     ///
     /// Errors: a thread could not be started.
     pub(crate) fn start(settings: DiskSettings, bulk: &mut BulkTasks, executor: &Arc<Wake>) -> io::Result<DiskPort> {
-        let (activity, spare): (Arc<JournalActivity>, Arc<SpareSegment>) = Default::default();
+        let (activity, reusable): (Arc<JournalActivity>, Arc<ReusableFile>) = Default::default();
         let reads = &settings.read_throttle;
         let packer = settings
             .packs
-            .then(|| packer::add(bulk, settings.dirs.clone(), activity.clone(), spare.clone(), reads.clone()));
+            .then(|| packer::add(bulk, settings.dirs.clone(), activity.clone(), reusable.clone(), reads.clone()));
         let journal = JournalThread::start(settings.clone(), activity.clone(), packer, executor.clone())?;
         let dirs = settings.dirs.clone();
         Ok(DiskPort {
@@ -80,7 +80,7 @@ impl DiskPort {
                 requests.iter().for_each(|order: ReloadOrder| replies.send([order.read(&dirs)]));
             })?,
             progress_writer: ProgressWriter::start(settings.clone(), executor.clone())?,
-            background: background::add(bulk, settings.clone(), activity, spare, executor.clone()),
+            background: background::add(bulk, settings.clone(), activity, reusable, executor.clone()),
             snapshot_checks: snapshot_check::add(bulk, settings.dirs, settings.read_throttle, executor.clone()),
             journal,
             open_segment: settings.open_segment,

@@ -8,7 +8,7 @@
 //!   .../has-journal, .../identity                see `progress.rs`, `identity.rs`
 //!   .../replaced.<16 hex>/                       replaced data (`set_aside.rs`); never read
 //!   .../<name>.damaged                           a damaged file, replaced by other members' data; never read
-//!   .../.tmp-*                                   unfinished, or a spare (`spare.rs`); removed at the next start
+//!   .../.tmp-*                                   unfinished, or a reusable file (`reusable.rs`); removed at the next start
 //! ```
 //!
 //! Only the server's user can read them, because they contain the data, the hashes of passwords and the sessions.

@@ -12,7 +12,7 @@
 //! | `room.rs`, `set_aside.rs` | task `disk-chores` | measures free space; keeps replaced and damaged data |
 //! | `snapshot_check.rs` | task `snapshot-check` | reads a new snapshot back |
 //! | `packer.rs`, `segment_file.rs` | task `journal-packer` | packs closed segments; reads and unpacks them |
-//! | `spare.rs` | | keeps the file that packing frees for the next segment |
+//! | `reusable.rs` | | keeps the file that packing frees for the next segment |
 //! | `read_throttle.rs`, `write_throttle.rs` | | make background reads and bulk writes give way to the journal |
 //! | `stretches.rs` | task `journal-reader` | reads the journal for learners |
 //! | `epochs.rs`, `dynamic_config.rs` | `epochs` | a member's epochs, lists of servers and key |
@@ -44,13 +44,13 @@ mod new_segment;
 pub(crate) mod packer;
 pub(crate) mod progress;
 pub(crate) mod read_throttle;
+#[allow(unsafe_code)]
+mod reusable;
 pub(crate) mod room;
 pub(crate) mod segment_file;
 pub(crate) mod set_aside;
 mod snapshot_check;
 mod snapshot_load;
-#[allow(unsafe_code)]
-mod spare;
 pub(crate) mod stretches;
 mod write_throttle;
 pub(crate) mod writer_log;

@@ -1,7 +1,7 @@
 //! Prepares the next journal segment, by reusing an old file or filling a new file with zeros. Every block has then
 //! been written once, so a journal write allocates no blocks and its sync does not touch the file system's log.
 //!
-//! The old file is either a purged segment (`recycle`), or the spare (`spare.rs`).
+//! The old file is either a purged segment (`recycle`), or the reusable file (`reusable.rs`).
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use ringkeeper_sys::durable;
 use super::bulk::TaskContext;
 use super::bulk_file::NewFile;
 use super::packer::lock_segment_names;
-use super::spare::SpareSegment;
+use super::reusable::ReusableFile;
 use super::write_throttle::{JournalActivity, WriteThrottle};
 
 /// A new segment is filled in slices of this size, so that the journal can write in between.
@@ -44,11 +44,11 @@ impl NewSegment {
     pub(super) async fn prepare(
         self,
         context: &TaskContext,
-        spare: &Arc<SpareSegment>,
+        reusable: &Arc<ReusableFile>,
         activity: &JournalActivity,
     ) -> io::Result<()> {
-        let (this, spare) = (self.clone(), spare.clone());
-        if context.unblock(move || this.reuse(&spare)).await? {
+        let (this, reusable) = (self.clone(), reusable.clone());
+        if context.unblock(move || this.reuse(&reusable)).await? {
             return Ok(());
         }
         let mut file = NewFile::create(context, self.path.clone()).await?;
@@ -66,7 +66,7 @@ impl NewSegment {
     }
 
     /// False if there is no file to use again.
-    fn reuse(&self, spare: &SpareSegment) -> io::Result<bool> {
+    fn reuse(&self, reusable: &ReusableFile) -> io::Result<bool> {
         let _names_lock = lock_segment_names();
         // A file with a second hard link is still someone's data, and must not be overwritten.
         let is_reusable =
@@ -74,9 +74,9 @@ impl NewSegment {
         if let Some(old) = self.recycle.as_ref().filter(is_reusable) {
             return self.rename_into_place(old).map(|()| true);
         }
-        let Some(freed) = spare.take_for(self.segment, self.bytes) else { return Ok(false) };
+        let Some(freed) = reusable.take_for(self.segment, self.bytes) else { return Ok(false) };
         match self.rename_into_place(freed.path()) {
-            // Another process has deleted the spare file.
+            // Another process has deleted the reusable file file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             taken => taken?,
         }
@@ -124,12 +124,12 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let [path, old, freed] = ["next", "old", "freed"].map(|name| folder.path().join(name));
             fs::write(&freed, vec![2; BYTES]).unwrap();
-            let spare = Arc::new(SpareSegment::of(SegmentId(1), &freed));
+            let reusable = Arc::new(ReusableFile::of(SegmentId(1), &freed));
             for (old_bytes, first) in [(BYTES, 1), (100, 2), (100, 0)] {
                 fs::write(&old, vec![1; old_bytes]).unwrap();
                 let (segment, recycle) = (SegmentId(9), Some(old.clone()));
                 let next = NewSegment { segment, path: path.clone(), bytes: BYTES as u64, recycle, force_sync: true };
-                next.prepare(&context, &spare, &JournalActivity::default()).await.unwrap();
+                next.prepare(&context, &reusable, &JournalActivity::default()).await.unwrap();
                 assert!(fs::read(&path).unwrap() == vec![first; BYTES] && !old.exists(), "{first}");
             }
             assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);

@@ -25,7 +25,7 @@ use super::bulk::{BulkTasks, Job, TaskContext};
 use super::bulk_file::{NewFile, ReadAhead};
 use super::files::DataDirs;
 use super::read_throttle::{READ_BYTES, ReadThrottle, ThrottledFile};
-use super::spare::SpareSegment;
+use super::reusable::ReusableFile;
 use super::write_throttle::{JournalActivity, WriteThrottle};
 
 /// The time between two checks of a busy journal. Nobody waits for a packed file.
@@ -49,11 +49,11 @@ pub(crate) fn add(
     bulk: &mut BulkTasks,
     dirs: DataDirs,
     activity: Arc<JournalActivity>,
-    spare: Arc<SpareSegment>,
+    reusable: Arc<ReusableFile>,
     read_throttle: Arc<ReadThrottle>,
 ) -> UnboundedSender<SegmentId> {
     let (sender, started_segments) = unbounded_channel();
-    let files = Publisher { dirs, spare, read_throttle, journal_sender: sender.downgrade() };
+    let files = Publisher { dirs, reusable, read_throttle, journal_sender: sender.downgrade() };
     bulk.add(Job::Packing, async move |context| Packer::new(context, files, activity, started_segments).run().await);
     sender
 }
@@ -310,7 +310,7 @@ fn complete(packed: &File, header: &[u8], modified: SystemTime) -> io::Result<()
 struct Publisher {
     dirs: DataDirs,
     /// Keeps a replaced original, for reuse as the next segment.
-    spare: Arc<SpareSegment>,
+    reusable: Arc<ReusableFile>,
     read_throttle: Arc<ReadThrottle>,
     /// Shows whether the server is stopping: its strong count is 0 once the journal's thread has exited.
     journal_sender: WeakUnboundedSender<SegmentId>,
@@ -334,14 +334,14 @@ impl Publisher {
             if self.journal_sender.strong_count() == 0 || fs::metadata(&path)?.ino() != original_metadata.ino() {
                 return Ok(PackOutcome::Skipped);
             }
-            // Hard-link the original for reuse. It becomes the spare only after the rename is durable.
-            let freed = self.spare.link_for_reuse(segment, &path, original_metadata.len());
+            // Hard-link the original for reuse. It becomes the reusable file only after the rename is durable.
+            let freed = self.reusable.link_for_reuse(segment, &path, original_metadata.len());
             draft.finish_unsynced()?;
             freed
         };
         drop(original);
         sync_directory(self.dirs.journal_folder())?;
-        freed.into_iter().for_each(|freed| self.spare.keep(freed));
+        freed.into_iter().for_each(|freed| self.reusable.keep(freed));
         tracing::debug!(file = %path.display(), before = original_metadata.len(), after, "segment packed");
         Ok(PackOutcome::Packed)
     }
@@ -385,7 +385,7 @@ mod tests {
             let (sender, receiver) = unbounded_channel();
             let files = Publisher {
                 dirs: dirs.clone(),
-                spare: Arc::default(),
+                reusable: Arc::default(),
                 read_throttle: Arc::default(),
                 journal_sender: sender.downgrade(),
             };
@@ -406,11 +406,11 @@ mod tests {
         }
 
         /// Prepares a new segment, which may reuse the first segment's file, and returns its bytes.
-        async fn recycle(&self, spare: &Arc<SpareSegment>) -> Vec<u8> {
+        async fn recycle(&self, reusable: &Arc<ReusableFile>) -> Vec<u8> {
             let (segment, recycle) = (SegmentId(9), Some(self.path()));
             let path = self.dirs.segment_path(segment);
             let next = NewSegment { segment, path: path.clone(), bytes: SEGMENT_BYTES, recycle, force_sync: false };
-            next.prepare(&self.packer.context, spare, &JournalActivity::default()).await.unwrap();
+            next.prepare(&self.packer.context, reusable, &JournalActivity::default()).await.unwrap();
             fs::read(path).unwrap()
         }
     }
@@ -508,7 +508,7 @@ mod tests {
             for number in [2, 1] {
                 assert_eq!(rig.packer.pack(SegmentId(number)).await.unwrap(), PackOutcome::Packed);
             }
-            assert!(rig.recycle(&rig.packer.files.spare).await == rig.written.files[&SegmentId(2)]);
+            assert!(rig.recycle(&rig.packer.files.reusable).await == rig.written.files[&SegmentId(2)]);
             assert_eq!(fs::read_dir(rig.dirs.journal_folder()).unwrap().count(), 5, "only segments");
         });
     }

@@ -38,7 +38,7 @@ pub(super) struct BatchHeader {
     pub format: U32,
     /// The number of records. 0 in a marker.
     pub record_count: U32,
-    /// The journal's identity, so that files of two data directories never mix.
+    /// The journal's id, so that files of two data directories never mix.
     pub journal: U64,
     /// The number of the segment that this batch was written to.
     pub segment: U64,

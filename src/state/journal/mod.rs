@@ -30,7 +30,7 @@ pub mod written;
 pub use epoch_ends::EpochEnds;
 pub use progress::JournalProgress;
 pub use reach::{Reach, Spared, Standing, Succession};
-pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, identity_in, peek_records, record_zxid};
+pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, journal_id_in, peek_records, record_zxid};
 pub use rewind::{JournalEnd, Rewind, RewindOrder, Rewound};
 use ringkeeper_wire::base::Zxid;
 pub use walk::{ChainFault, ReadSegment, Walk, WalkError, Walked, starts_after};

@@ -30,7 +30,7 @@ use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::batch::{BatchHeader, BatchPosition, HEADER_BYTES, OpenBatch, RECORD_HEADER_BYTES};
-use super::{BatchId, Damage, SegmentId, identity_in, record_zxid};
+use super::{BatchId, Damage, SegmentId, journal_id_in, record_zxid};
 
 /// The format number in the front's header, where an ordinary batch has `batch::FORMAT`.
 pub(super) const FORMAT: u32 = 2;
@@ -114,7 +114,7 @@ pub fn read(segment: SegmentId, file: &dyn Stored, offset: u64, length: usize, i
 /// valid header, is damaged.
 pub fn damage_of_lost_front(segment: SegmentId, bytes: &[u8]) -> Option<Damage> {
     let has_invalid_length = bytes.is_empty() || !bytes.len().is_multiple_of(limits::BLOCK_BYTES);
-    (has_invalid_length && identity_in(segment, bytes).is_none())
+    (has_invalid_length && journal_id_in(segment, bytes).is_none())
         .then(|| damage(segment, 0, format!("the file has {} bytes, and no valid header", bytes.len())))
 }
 

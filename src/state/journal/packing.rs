@@ -19,7 +19,7 @@ const FRAME_SPAN_BYTES: u64 = 256 << 10;
 /// A segment being packed. The caller reserves [`FRONT_BYTES`], writes all frames, and then adds the [`Ends`].
 pub struct Packing {
     first_header: BatchHeader,
-    /// The first header of the next segment. It has the same journal identity as `first_header`, and a higher batch
+    /// The first header of the next segment. It has the same journal id as `first_header`, and a higher batch
     /// number.
     next_segment_header: BatchHeader,
     /// The header of the last batch packed so far. Initially `first_header`.

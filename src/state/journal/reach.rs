@@ -9,7 +9,7 @@ use super::SegmentId;
 /// Identifies one lineage on disk, up to a zxid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reach {
-    /// The journal's identity.
+    /// The journal's id.
     pub journal: u64,
     /// The lowest segment number that belongs to this lineage.
     pub floor: SegmentId,

@@ -37,7 +37,7 @@ pub struct SegmentSpan {
 /// The end of a journal: everything that the writer needs to go on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalPosition {
-    /// The journal's identity. It is chosen when a data directory is first used, and changes with the lineage.
+    /// The journal's id. It is chosen when a data directory is first used, and changes with the lineage.
     pub journal: u64,
     /// The number of the last valid batch, or 0 if there is none.
     pub last_batch: BatchId,
@@ -64,7 +64,7 @@ pub struct JournalPosition {
 }
 
 impl JournalPosition {
-    /// An empty journal. `journal` is its identity, for which the wall clock is unique enough.
+    /// An empty journal. `journal` is its id, for which the wall clock is unique enough.
     pub fn fresh(journal: u64, last_zxid: Zxid) -> JournalPosition {
         JournalPosition {
             journal,
@@ -88,8 +88,8 @@ impl JournalPosition {
 pub struct Recovery {
     /// The zxid of the loaded snapshot. Only later records are replayed.
     snapshot_zxid: Zxid,
-    /// The journal identity that the snapshot records, if any. Every batch must have this identity.
-    expected_identity: Option<u64>,
+    /// The journal id that the snapshot records, if any. Every batch must have this id.
+    expected_id: Option<u64>,
     /// The header of the last valid batch.
     last_header: Option<BatchHeader>,
     /// True until a segment at or above the floor has been read.
@@ -101,13 +101,13 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// A scan that continues the state at `snapshot_zxid`. `fresh_journal` is the identity to take if there is no
+    /// A scan that continues the state at `snapshot_zxid`. `fresh_journal` is the id to take if there is no
     /// journal yet.
     pub fn new(snapshot_zxid: Zxid, fresh_journal: u64) -> Recovery {
         let position = JournalPosition::fresh(fresh_journal, snapshot_zxid);
         Recovery {
             snapshot_zxid,
-            expected_identity: None,
+            expected_id: None,
             last_header: None,
             is_first_segment: true,
             demands_overlap: false,
@@ -119,7 +119,7 @@ impl Recovery {
     pub fn of_history(snapshot_zxid: Zxid, floor: SegmentId, journal: u64, fresh_journal: u64) -> Recovery {
         let expected = (journal != 0).then_some(journal);
         let mut recovery = Recovery::new(snapshot_zxid, expected.unwrap_or(fresh_journal));
-        recovery.expected_identity = expected;
+        recovery.expected_id = expected;
         recovery.position.floor = floor;
         recovery.position.next_segment = floor.max(recovery.position.next_segment);
         recovery
@@ -219,7 +219,7 @@ impl Recovery {
             });
         }
         let journal = header.journal.get();
-        let is_of_other_journal = self.expected_identity.is_some_and(|expected| expected != journal);
+        let is_of_other_journal = self.expected_id.is_some_and(|expected| expected != journal);
         if is_of_other_journal || self.last_header.is_some() && journal != self.position.journal {
             return Err(Damage {
                 advice: "move the files that do not belong here out of the directory".into(),
@@ -361,8 +361,8 @@ impl Recovery {
     }
 }
 
-/// The journal's identity in a segment file, if its first header belongs to this segment.
-pub fn identity_in(id: SegmentId, front: &[u8]) -> Option<u64> {
+/// The journal's id in a segment file, if its first header belongs to this segment.
+pub fn journal_id_in(id: SegmentId, front: &[u8]) -> Option<u64> {
     BatchHeader::read(front).filter(|header| header.segment() == id).map(|header| header.journal.get())
 }
 

@@ -1,6 +1,6 @@
 //! Switches the journal to another lineage, for example after the leader has sent SNAP.
 //!
-//! The new lineage has a new journal identity, and its floor is an unused segment. The new snapshot records that floor.
+//! The new lineage has a new journal id, and its floor is an unused segment. The new snapshot records that floor.
 //! The steps are:
 //!
 //! 1. [`Journal::restart`] chooses the floor. The journal is now *held*: it queues appended records and writes nothing.
@@ -10,7 +10,7 @@
 //! 4. Once that first batch is durable, the files of the old lineage may be deleted.
 //!
 //! A crash before the rename leaves the old lineage complete. After the rename, the floor hides any old files that
-//! remain. The first batch protects against later damage to the snapshot: recovery then finds the new identity after
+//! remain. The first batch protects against later damage to the snapshot: recovery then finds the new id after
 //! the old files, and reports damage instead of silently returning to the old lineage.
 
 use std::collections::VecDeque;
@@ -48,7 +48,7 @@ impl Journal {
     }
 
     /// Starts a new lineage that continues from zxid `after`, and returns its floor. The caller must write a snapshot
-    /// at `after` that records this floor and the new [`Journal::identity`]. Appended records wait for
+    /// at `after` that records this floor and the new [`Journal::id`]. Appended records wait for
     /// [`Journal::publish`].
     ///
     /// # Panics
@@ -59,7 +59,7 @@ impl Journal {
         // The floor is what distinguishes the snapshots of two lineages.
         assert!(floor > self.published_floor(), "{floor:?} is where the lineage on disk begins");
         let next = Lineage {
-            identity: identity_after(self.lineage.identity, floor),
+            id: id_after(self.lineage.id, floor),
             last_batch: self.lineage.last_batch,
             last_crc: 0,
             last_appended: after,
@@ -125,17 +125,17 @@ impl Journal {
         self.lineage.floor
     }
 
-    /// The journal's identity, which this lineage's snapshots record.
-    pub fn identity(&self) -> u64 {
-        self.lineage.identity
+    /// The journal's id, which this lineage's snapshots record.
+    pub fn id(&self) -> u64 {
+        self.lineage.id
     }
 }
 
-/// Derives the identity of the next lineage. The result is neither `journal` nor 0, which means "any journal".
+/// Derives the id of the next lineage. The result is neither `journal` nor 0, which means "any journal".
 ///
-/// Two restarts with the same arguments get the same identity. That is safe, because the first of them must have been
+/// Two restarts with the same arguments get the same id. That is safe, because the first of them must have been
 /// cancelled before it wrote anything.
-fn identity_after(journal: u64, floor: SegmentId) -> u64 {
+fn id_after(journal: u64, floor: SegmentId) -> u64 {
     // SplitMix64 serves as a hash function here. It adds `GAMMA` to its seed before it mixes the bits. The identities
     // in existing journals were computed without that addition, so it is subtracted first.
     const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;

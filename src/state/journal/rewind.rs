@@ -173,7 +173,7 @@ mod tests {
             (zxid % 3 == 0).then(|| written.flush());
         }
         let last = written.journal.last_batch().unwrap();
-        let rewind = Rewind::plan(written.journal.identity(), last, Zxid(to), &mut |segment, offset, length, into| {
+        let rewind = Rewind::plan(written.journal.id(), last, Zxid(to), &mut |segment, offset, length, into| {
             *into = written.files[&segment].iter().skip(offset as usize).take(length).copied().collect();
             Ok(())
         })?;

@@ -58,7 +58,7 @@ impl From<WalkError> for String {
 /// A cursor in a journal.
 #[derive(Debug)]
 pub struct Walk {
-    /// The journal's identity. A batch with another identity ends its segment.
+    /// The journal's id. A batch with another id ends its segment.
     journal: u64,
     /// The segments that are left; the first one is read from `offset` on.
     segments: VecDeque<SegmentId>,
@@ -106,7 +106,7 @@ impl Walked<'_> {
 }
 
 impl Walk {
-    /// A walk through `segments`, which must be consecutive segments of the journal with the identity `journal`.
+    /// A walk through `segments`, which must be consecutive segments of the journal with the id `journal`.
     pub fn new(journal: u64, segments: Vec<SegmentId>) -> Walk {
         let segments = segments.into();
         Walk { journal, segments, offset: 0, last_header: None, window: Vec::new(), window_offset: 0 }
@@ -212,7 +212,7 @@ mod tests {
         }
 
         fn walk(&self, segments: Vec<SegmentId>) -> Result<Vec<i64>, String> {
-            let mut walk = Walk::new(self.journal.identity(), segments);
+            let mut walk = Walk::new(self.journal.id(), segments);
             let mut found = Vec::new();
             let mut read = |segment: SegmentId, offset: u64, bytes: usize, into: &mut Vec<u8>| {
                 let file = self.files.get(&segment).ok_or(io::ErrorKind::NotFound)?;

@@ -64,8 +64,8 @@ pub struct Journal {
 /// One lineage in the journal: its end, and its files.
 #[derive(Debug)]
 pub(super) struct Lineage {
-    /// The journal's identity, which every batch names.
-    pub identity: u64,
+    /// The journal's id, which every batch names.
+    pub id: u64,
     /// The number of the last batch sent to the disk. The next batch gets this number plus one.
     pub last_batch: BatchId,
     /// The header checksum of that batch, which the next header repeats. 0 before the lineage's first batch.
@@ -128,7 +128,7 @@ impl Journal {
         });
         Journal {
             lineage: Lineage {
-                identity: position.journal,
+                id: position.journal,
                 last_batch: position.last_batch,
                 last_crc: position.last_crc,
                 last_appended: position.last_zxid,
@@ -237,7 +237,7 @@ impl Journal {
         let current = self.lineage.current.as_mut().expect("found or made above");
         let id = BatchId(self.lineage.last_batch.0 + 1);
         let sealed = pending.seal(&BatchPosition {
-            journal: self.lineage.identity,
+            journal: self.lineage.id,
             segment: current.id,
             segment_bytes: current.bytes,
             batch: id,

@@ -17,12 +17,12 @@ const ZXID_AT: usize = 12;
 impl Written {
     /// An empty journal whose first record will follow the zxid `start`.
     pub fn behind(start: Zxid, segment_bytes: u64) -> Written {
-        Written::with_identity(7, start, segment_bytes)
+        Written::with_id(7, start, segment_bytes)
     }
 
-    /// As [`Written::behind`], with the given journal identity.
-    pub fn with_identity(identity: u64, start: Zxid, segment_bytes: u64) -> Written {
-        let journal = Journal::new(JournalPosition::fresh(identity, start), segment_bytes);
+    /// As [`Written::behind`], with the given journal id.
+    pub fn with_id(id: u64, start: Zxid, segment_bytes: u64) -> Written {
+        let journal = Journal::new(JournalPosition::fresh(id, start), segment_bytes);
         Written { journal, files: BTreeMap::new() }
     }
 

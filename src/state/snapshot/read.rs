@@ -32,7 +32,7 @@ pub struct Loaded {
     pub wall: WallMs,
     /// The first segment that may be replayed on this snapshot. Lower numbers belong to replaced data.
     pub floor: SegmentId,
-    /// The identity of the journal that continues this snapshot. 0 accepts any journal.
+    /// The id of the journal that continues this snapshot. 0 accepts any journal.
     pub journal: u64,
 }
 

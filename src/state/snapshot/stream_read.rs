@@ -160,7 +160,7 @@ impl StreamReader {
             tree,
             sessions: self.sessions,
             zxid,
-            // Apache's format has no highest session id, and names no journal segment or journal identity.
+            // Apache's format has no highest session id, and names no journal segment or journal id.
             max_session: SessionId::NONE,
             digest,
             wall,

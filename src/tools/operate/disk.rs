@@ -151,7 +151,7 @@ impl Disk {
         let dirs = self.dirs();
         let progress_files = dirs.progress_files().map_err(BootError::io)?;
         let (recorded, inventory) = (JournalProgress::of_all(&progress_files), Inventory::take(&dirs)?);
-        // `None` replays the whole journal. The 1 is a dummy identity, used only if there is no journal.
+        // `None` replays the whole journal. The 1 is a dummy id, used only if there is no journal.
         let read = |media: &dyn BootMedia| {
             rebuild(media, &Inventory::take(media)?, ringkeeper_convert::tree_rules(), None, 1, |_, _| {})
         };
@@ -247,9 +247,9 @@ pub(crate) fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) ->
         usize::MAX,
         &mut bytes,
     );
-    // A preallocated segment that was never written has no journal identity.
-    let identity = journal::identity_in(segment, &bytes);
-    let mut walk = Walk::new(identity.unwrap_or(0), vec![segment]);
+    // A preallocated segment that was never written has no journal id.
+    let journal_id = journal::journal_id_in(segment, &bytes);
+    let mut walk = Walk::new(journal_id.unwrap_or(0), vec![segment]);
     let mut read = |_, offset: u64, length: usize, into: &mut Vec<u8>| {
         let rest = bytes.get(offset as usize..).unwrap_or_default();
         rest[..rest.len().min(length)].clone_into(into);
@@ -268,7 +268,7 @@ pub(crate) fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) ->
     packed::damage_of_lost_front(segment, &bytes).map_or(Ok(()), Err).map_err(with_path(log))?;
     // Intact data after the point where reading stopped means damage, not the end of the segment.
     let mut later = (end..bytes.len()).step_by(ringkeeper_wire::base::limits::BLOCK_BYTES).skip(1);
-    match later.find(|offset| journal::identity_in(segment, &bytes[*offset..]).is_some()) {
+    match later.find(|offset| journal::journal_id_in(segment, &bytes[*offset..]).is_some()) {
         Some(next) => {
             Err(format!("{} is damaged at offset {end}, and is readable again from offset {next}", log.display()))
         }

@@ -106,7 +106,7 @@ impl Storage {
 
     /// Identifies the lineage on disk: its journal, its first segment and its last durable zxid.
     pub(super) fn durable_range(&self) -> Reach {
-        Reach { journal: self.journal.identity(), floor: self.journal.floor(), through: self.journal.last_durable() }
+        Reach { journal: self.journal.id(), floor: self.journal.floor(), through: self.journal.last_durable() }
     }
 
     pub(super) fn on_snapshot_renamed(&mut self, zxid: Zxid) {

@@ -378,7 +378,7 @@ impl DiskHandler<'_> {
             max_session: self.sessions.ids.last(),
             // The lineage's first segment. A restart ignores older segments.
             floor: self.storage.journal.floor(),
-            journal: self.storage.journal.identity(),
+            journal: self.storage.journal.id(),
             epoch: epoch.0,
         };
         let writer = SnapshotWriter::begin(&head, self.sessions.table.iter(), self.tree.acls());

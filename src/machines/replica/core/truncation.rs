@@ -130,6 +130,6 @@ impl Replica {
         let (progress, storage) = (self.progress().or(self.core.storage.journal_progress())?, &mut self.core.storage);
         let (_, last) = storage.journal.last_batch()?;
         storage.rewinding = Some(Rewinding { to, is_sent_to_driver: true });
-        Some(RewindOrder { progress, to, journal: storage.journal.identity(), last })
+        Some(RewindOrder { progress, to, journal: storage.journal.id(), last })
     }
 }

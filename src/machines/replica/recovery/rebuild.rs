@@ -4,7 +4,7 @@
 //! disk may hold files of several lineages. Each snapshot records the floor of its lineage. The highest floor
 //! identifies the current lineage ([`Inventory`]). Files below that floor are obsolete, and never count as damage.
 //!
-//! Segments and snapshots also carry the identity of their journal, which exposes files from another data directory.
+//! Segments and snapshots also carry the id of their journal, which exposes files from another data directory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -152,7 +152,7 @@ pub struct Rebuilt {
 /// Loads the newest readable snapshot at or before `through`, and replays the journal up to `through` (`None`: to the
 /// end). `on_record` gets each replayed record's bytes.
 ///
-/// `new_journal_id` is the identity to take if there is no journal yet.
+/// `new_journal_id` is the id to take if there is no journal yet.
 pub fn rebuild(
     media: &dyn BootMedia,
     inventory: &Inventory,
@@ -169,7 +169,7 @@ pub fn rebuild(
         None if inventory.floor > SegmentId(0) => {
             return Err(BootError::NotInHistory { wanted: last, last: Zxid::ZERO });
         }
-        // Without a snapshot, the journal's identity is unknown (0).
+        // Without a snapshot, the journal's id is unknown (0).
         None => (State::empty(rules), 0),
     };
     let snapshot = usable.contains(&state.zxid).then_some(state.zxid);
@@ -249,7 +249,7 @@ fn covered(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid, journal
 fn is_of_other_journal(media: &dyn BootMedia, segment: SegmentId, journal: u64) -> bool {
     let mut front = Vec::new();
     media.read_segment_at(segment, 0, limits::BLOCK_BYTES, &mut front).is_ok()
-        && journal::identity_in(segment, &front).is_some_and(|identity| identity != journal)
+        && journal::journal_id_in(segment, &front).is_some_and(|id| id != journal)
 }
 
 /// Refuses a packed segment that is empty or has lost its start. It looks like an unused, preallocated segment, but an
@@ -258,7 +258,7 @@ fn check_packed_segment_start(media: &dyn BootMedia, segment: SegmentId, bytes: 
     let Some(damage) = journal::packed::damage_of_lost_front(segment, bytes) else { return Ok(()) };
     let (next, mut front) = (SegmentId(segment.0.saturating_add(1)), Vec::new());
     let is_followed = media.read_segment_at(next, 0, limits::BLOCK_BYTES, &mut front).is_ok()
-        && journal::identity_in(next, &front).is_some();
+        && journal::journal_id_in(next, &front).is_some();
     if is_followed { Err(BootError::Damage(damage)) } else { Ok(()) }
 }
 
@@ -289,7 +289,7 @@ fn estimate_creates_after(media: &dyn BootMedia, segments: &[SegmentId], snapsho
     0
 }
 
-/// Loads the newest intact snapshot, and returns its state and its journal's identity. Falls back to older snapshots,
+/// Loads the newest intact snapshot, and returns its state and its journal's id. Falls back to older snapshots,
 /// which need a longer replay.
 fn load_newest_snapshot(
     media: &dyn BootMedia,
@@ -335,7 +335,7 @@ fn load_newest_snapshot(
 /// Errors: [`BootError`]; [`BootError::NotInHistory`] if no transaction or snapshot here has that zxid.
 pub fn reload(media: &dyn BootMedia, settings: &Settings, through: Zxid) -> Result<State, BootError> {
     let inventory = Inventory::take(media)?;
-    // Only the state is used, so the 1 is a placeholder for the identity of a new journal.
+    // Only the state is used, so the 1 is a placeholder for the id of a new journal.
     let state = rebuild(media, &inventory, tree_rules(settings), Some(through), 1, |_, _| {})?.state;
     match state.zxid == through {
         true => Ok(state),
@@ -395,7 +395,7 @@ mod tests {
     fn start(disk: &Disk, snapshot: Zxid) -> (Vec<i64>, usize) {
         let inventory = Inventory::take(disk).unwrap();
         let segments = &inventory.segments;
-        let journal = disk.0.journal.identity();
+        let journal = disk.0.journal.id();
         let covered = covered(disk, &inventory, snapshot, journal);
         let mut recovery = Recovery::of_history(snapshot, SegmentId(0), journal, 1);
         covered.iter().for_each(|(segment, through)| recovery.covered(*segment, *through));
@@ -428,11 +428,11 @@ mod tests {
         assert_eq!(start(&disk, Zxid(60)), (vec![], skipped));
         disk.0.files.get_mut(&segments[skipped]).unwrap().fill(0);
         let inventory = Inventory::take(&disk).unwrap();
-        let journal = disk.0.journal.identity();
+        let journal = disk.0.journal.id();
         assert_eq!(covered(&disk, &inventory, Zxid(60), journal).len(), skipped - 1);
         // With a file of another journal, nothing is skipped, so that the replay refuses that file.
         assert_eq!(covered(&disk, &inventory, Zxid(60), journal + 1), []);
-        let mut other = Disk(Written::with_identity(journal + 1, Zxid(0), 16 << 10));
+        let mut other = Disk(Written::with_id(journal + 1, Zxid(0), 16 << 10));
         other.0.flush();
         disk.0.files.insert(segments[0], other.0.files[&segments[0]].clone());
         assert_eq!(covered(&disk, &inventory, Zxid(60), journal), []);

@@ -33,7 +33,7 @@ use super::BootMedia;
 pub struct StretchOrder {
     /// The learner's link, which also identifies the stretch.
     pub link: LinkId,
-    /// The journal's identity.
+    /// The journal's id.
     pub journal: u64,
     /// The segment that would contain `after`, and all later segments.
     pub segments: Vec<SegmentId>,

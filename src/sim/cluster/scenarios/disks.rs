@@ -215,7 +215,7 @@ fn a_snapshot_fails_after_it_has_taken_the_last_inode() {
         let [leader, follower] = s.roles();
         s.connect_to(leader)?;
         s.members[follower].faults.snapshots_fail = true;
-        while s.free_space(follower).volumes[0].free_files > 2 || s.has_spare_segment(follower) {
+        while s.free_space(follower).volumes[0].free_files > 2 || s.has_ready_segment(follower) {
             s.write(b"until the journal is down to the reserve")?;
             s.wait_ms(100)?;
         }
@@ -340,7 +340,7 @@ fn a_leaders_snapshot_takes_the_last_inode() {
             s.snapshot(follower)?;
         }
         s.wait_ms(1_500)?;
-        while s.has_spare_segment(follower) {
+        while s.has_ready_segment(follower) {
             s.write(b"into the spare segment")?;
             s.wait_ms(1_500)?;
         }

@@ -250,7 +250,7 @@ impl Script {
     }
 
     /// Whether the newest segment has not been written yet.
-    pub(super) fn has_spare_segment(&self, member: usize) -> bool {
+    pub(super) fn has_ready_segment(&self, member: usize) -> bool {
         let disk = &self.members[member].disk;
         disk.segment_ids().last().and_then(|id| disk.segment(*id)).is_some_and(|it| it.iter().all(|byte| *byte == 0))
     }

@@ -230,7 +230,7 @@ impl LearnerSync {
         // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
         let snapshot_bytes = stream::bytes(&core.tree, core.sessions.table.len());
         let bytes_max = if factor == 0.0 { u64::MAX } else { (snapshot_bytes as f64 * factor) as u64 };
-        Some(StretchOrder { link, journal: core.storage.journal.identity(), segments, after, through, bytes_max })
+        Some(StretchOrder { link, journal: core.storage.journal.id(), segments, after, through, bytes_max })
     }
 
     /// Starts reading a stretch. Nothing is sent until the reader has verified it. Later commits are queued for the

@@ -51,7 +51,7 @@ impl Disk {
     fn order(&self, after: i64, through: i64, bytes_max: u64) -> StretchOrder {
         StretchOrder {
             link: LinkId(3),
-            journal: self.0.journal.identity(),
+            journal: self.0.journal.id(),
             segments: self.0.journal.segments_from(Zxid(after)),
             after: Zxid(after),
             through: Zxid(through),

@@ -1,5 +1,5 @@
-//! Keeps the spare for reuse as the next segment. When a segment is packed, its original file becomes the spare.
-//! Without a spare, each new segment must be filled with zeros, which doubles the bytes that the journal writes.
+//! Keeps a file for reuse as the next segment. When a segment is packed, its original file becomes the reusable file.
+//! Without a reusable file, each new segment must be filled with zeros, which doubles the bytes that the journal writes.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_sys::durable::temporary;
 
-/// A spare is kept only while the disk has free space for this many segments, so that it never fills the disk.
+/// A reusable file is kept only while the disk has free space for this many segments, so that it never fills the disk.
 const FREE_SEGMENTS_MIN: u64 = 16;
 
 /// From Linux's `asm-generic/fcntl.h`; the crate `libc` lacks it.
@@ -57,10 +57,10 @@ impl Drop for RetiredFile {
 /// Passes at most one file from the packer to the task that prepares segments. Calls may block, but never under the
 /// lock.
 #[derive(Default)]
-pub(crate) struct SpareSegment(Mutex<Option<RetiredFile>>);
+pub(crate) struct ReusableFile(Mutex<Option<RetiredFile>>);
 
-impl SpareSegment {
-    /// Hard-links the file of `segment` before it is replaced. Returns `None` if there is a spare already, space is
+impl ReusableFile {
+    /// Hard-links the file of `segment` before it is replaced. Returns `None` if there is a reusable file already, space is
     /// low, or linking fails.
     pub(crate) fn link_for_reuse(&self, segment: SegmentId, file: &Path, bytes: u64) -> Option<RetiredFile> {
         if self.slot().is_some() {
@@ -78,7 +78,7 @@ impl SpareSegment {
         drop(replaced);
     }
 
-    /// Takes the spare if it can be reused for `segment`. Otherwise deletes the spare.
+    /// Takes the reusable file if it can be reused for `segment`. Otherwise deletes the reusable file.
     pub(crate) fn take_for(&self, segment: SegmentId, bytes: u64) -> Option<RetiredFile> {
         let retired = self.slot().take()?;
         // The journal recognizes leftover batches by their lower segment number.
@@ -96,10 +96,10 @@ impl SpareSegment {
 }
 
 #[cfg(test)]
-impl SpareSegment {
+impl ReusableFile {
     /// With this file, as if packing had freed it.
-    pub(crate) fn of(segment: SegmentId, path: &Path) -> SpareSegment {
-        SpareSegment(Mutex::new(Some(RetiredFile {
+    pub(crate) fn of(segment: SegmentId, path: &Path) -> ReusableFile {
+        ReusableFile(Mutex::new(Some(RetiredFile {
             segment,
             path: path.into(),
             bytes: fs::metadata(path).unwrap().len(),
@@ -114,19 +114,19 @@ mod tests {
     #[test]
     fn a_file_that_anybody_may_still_read_is_deleted_and_not_reused() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("spare");
-        let spare = || fs::write(&path, b"old").map(|()| SpareSegment::of(SegmentId(3), &path)).unwrap();
-        let is_taken = |spare: SpareSegment, segment, bytes| {
-            let is_taken = spare.take_for(SegmentId(segment), bytes).is_some();
+        let path = folder.path().join("reusable");
+        let reusable = || fs::write(&path, b"old").map(|()| ReusableFile::of(SegmentId(3), &path)).unwrap();
+        let is_taken = |reusable: ReusableFile, segment, bytes| {
+            let is_taken = reusable.take_for(SegmentId(segment), bytes).is_some();
             assert!(!path.exists());
             is_taken
         };
-        assert!(is_taken(spare(), 5, 3));
-        assert!(!is_taken(spare(), 5, 4), "another length");
-        assert!(!is_taken(spare(), 3, 3), "its old batches would count");
-        let (read, _reader) = (spare(), File::open(&path).unwrap());
+        assert!(is_taken(reusable(), 5, 3));
+        assert!(!is_taken(reusable(), 5, 4), "another length");
+        assert!(!is_taken(reusable(), 3, 3), "its old batches would count");
+        let (read, _reader) = (reusable(), File::open(&path).unwrap());
         assert!(!is_taken(read, 5, 3));
-        let linked = spare();
+        let linked = reusable();
         fs::hard_link(&path, folder.path().join("backup")).unwrap();
         assert!(!is_taken(linked, 5, 3));
     }
@@ -136,10 +136,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("segment");
         fs::write(&path, b"old").unwrap();
-        let spare = SpareSegment::default();
-        assert!(spare.link_for_reuse(SegmentId(1), &path, u64::MAX).is_none());
-        spare.keep(RetiredFile { segment: SegmentId(1), path, bytes: u64::MAX });
-        spare.delete_if_space_is_low();
+        let reusable = ReusableFile::default();
+        assert!(reusable.link_for_reuse(SegmentId(1), &path, u64::MAX).is_none());
+        reusable.keep(RetiredFile { segment: SegmentId(1), path, bytes: u64::MAX });
+        reusable.delete_if_space_is_low();
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 }
