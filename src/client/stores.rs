@@ -68,7 +68,7 @@ fn read_key_store(path: &Path, password_file: Option<&Path>) -> Result<Store, St
     };
     let both = format!("{}\n{}", saved::text(&read(path)?), saved::text(&read(&key)?));
     let password = password_file.map(read_password).transpose()?.unwrap_or_default();
-    tls::open_any(both.as_bytes(), &password).map_err(|why| format!("{} {why}", key.display()))
+    tls::open(both.as_bytes(), &password).map_err(|why| format!("{} {why}", key.display()))
 }
 
 fn read_store(path: &Path, password_file: Option<&Path>) -> Result<Store, String> {
@@ -77,7 +77,7 @@ fn read_store(path: &Path, password_file: Option<&Path>) -> Result<Store, String
 
 /// Loads a key store or trust store. The format is detected from the content.
 pub fn open_store(path: &Path, password: &str) -> Result<Store, String> {
-    tls::open_any(&read(path)?, password).map_err(|why| format!("{} {why}", path.display()))
+    tls::open(&read(path)?, password).map_err(|why| format!("{} {why}", path.display()))
 }
 
 /// The text of a file without its last line end.

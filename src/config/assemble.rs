@@ -159,7 +159,7 @@ fn resolve_dependent_settings(draft: &mut Draft, outside: &dyn Outside) -> Vec<C
     errors.extend(http::resolve(draft, outside).err());
     errors.extend(ports::check_conflicts(draft).err());
     access::resolve(draft, outside);
-    // Drop errors that mention a key that has already failed. `ConfigError` has no field for keys, so search its text.
+    // An error that names a key which has already failed would only repeat that failure.
     let mentions_failed_key = |error: &ConfigError| draft.failed.iter().any(|key| error.to_string().contains(key));
     errors.retain(|error| !mentions_failed_key(error));
     errors

@@ -27,7 +27,15 @@ impl Setting {
     /// An error about this value.
     pub fn wrong(&self, problem: impl std::fmt::Display, remedy: impl Into<String>) -> ConfigError {
         let problem = format!("{}={} {problem}", self.key, self.shown());
-        ConfigError::new(ConfigErrorKind::Value, self.place.clone(), problem, remedy)
+        ConfigError {
+            key: Some(self.key.as_str().into()),
+            ..ConfigError::new(ConfigErrorKind::Value, self.place.clone(), problem, remedy)
+        }
+    }
+
+    /// The value names a file that cannot be read.
+    pub(crate) fn unreadable(&self, error: &std::io::Error, remedy: &str) -> ConfigError {
+        ConfigError { names_unreadable_file: true, ..self.wrong(format!("cannot be read ({error})"), remedy) }
     }
 
     /// The value, unless it may be a secret.

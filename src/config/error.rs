@@ -74,6 +74,10 @@ pub struct ConfigError {
     pub problem: String,
     /// The remedy.
     pub remedy: String,
+    /// The setting whose value is wrong, if it is one setting.
+    pub key: Option<Box<str>>,
+    /// The value names a file that cannot be read.
+    pub names_unreadable_file: bool,
 }
 
 impl ConfigError {
@@ -83,7 +87,14 @@ impl ConfigError {
         problem: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
-        ConfigError { kind, place: place.into(), problem: problem.into(), remedy: remedy.into() }
+        ConfigError {
+            kind,
+            place: place.into(),
+            problem: problem.into(),
+            remedy: remedy.into(),
+            key: None,
+            names_unreadable_file: false,
+        }
     }
 
     /// The code that the manual explains.

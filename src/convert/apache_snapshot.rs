@@ -199,11 +199,14 @@ fn read_state<R: Read>(
             Ok(final_bytes) => final_bytes,
             Err(SnapshotError::Bad { offset, what }) => {
                 input.offset = start + offset;
+                return bad(what);
+            }
+            Err(SnapshotError::FieldTooLong { offset }) => {
+                input.offset = start + offset;
                 // A field above the built-in maximum is damage. A lower limit comes from the operator's settings.
-                return match (what == ringkeeper_wire::phrases::FIELD_TOO_LONG, rules.1) {
-                    (true, FIELD_BYTES_MAX) => bad("the file is damaged: no field can be as long as this one claims"),
-                    (true, limit) => bad(format!("a field is longer than jute.maxbuffer allows here ({limit} bytes)")),
-                    (false, _) => bad(what),
+                return match rules.1 {
+                    FIELD_BYTES_MAX => bad("the file is damaged: no field can be as long as this one claims"),
+                    limit => bad(format!("a field is longer than jute.maxbuffer allows here ({limit} bytes)")),
                 };
             }
             Err(error) => return Err(to_read_error(error)),
@@ -225,6 +228,7 @@ fn to_read_error(error: SnapshotError) -> ReadError {
     match error {
         SnapshotError::Io(error) => ReadError::Io(error),
         SnapshotError::Bad { what, .. } => ReadError::Bad(what),
+        SnapshotError::FieldTooLong { .. } => ReadError::Bad(error.to_string()),
     }
 }
 

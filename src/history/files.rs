@@ -99,24 +99,24 @@ impl dyn Files + '_ {
         let mut journal = newest.map(|head| head.journal);
         for id in self.segments(Folder::Journal)?.into_iter().take_while(|id| *id >= floor) {
             let mut first_block = Vec::new();
-            let segment_id = self
+            let journal_id = self
                 .read_segment(id, 0, limits::BLOCK_BYTES, &mut first_block)
                 .ok()
                 .and_then(|()| journal_id_in(id, &first_block));
             // Skip a segment whose journal id differs from the snapshot's. A snapshot with the id 0 fits
             // any journal.
-            let Some(segment_id) =
-                segment_id.filter(|it| journal.is_none_or(|snapshot_id| [0, *it].contains(&snapshot_id)))
+            let Some(journal_id) =
+                journal_id.filter(|it| journal.is_none_or(|snapshot_id| [0, *it].contains(&snapshot_id)))
             else {
                 continue;
             };
-            let mut walk = Walk::new(segment_id, vec![id]);
+            let mut walk = Walk::new(journal_id, vec![id]);
             while let Ok(Some(batch)) = walk.next(&mut |id, at, length, into| self.read_segment(id, at, length, into)) {
                 through = through.max(batch.through());
             }
-            journal = Some(segment_id);
+            journal = Some(journal_id);
             // If a torn write left this segment empty, continue with the previous segment.
-            if SegmentStart::read(self, segment_id, id).is_some() {
+            if SegmentStart::read(self, journal_id, id).is_some() {
                 break;
             }
         }

@@ -22,7 +22,7 @@ const BYTES_MAX: u64 = 256;
 
 /// Stores a new key for the admin port at `address`, and returns the header's value.
 pub fn create(file: &Path, address: SocketAddr) -> io::Result<String> {
-    let key = format!("{address} {}", String::from_iter(random::secret().map(|byte| format!("{byte:02x}"))));
+    let key = format!("{address} {}", hex::encode(random::secret()));
     let line = format!("{HEADER}: {key}\n");
     // Overwriting the earlier key needs no free space.
     let mut file = crate::durable::private().truncate(false).custom_flags(libc::O_NOFOLLOW).open(file)?;

@@ -13,7 +13,7 @@ use ringkeeper_config::topology::Topology;
 use ringkeeper_config::{
     Config, ConfigError, EffectiveSetting, LIVE_KEYS, Machine, NoticeLevel, Outside, Place, Request,
 };
-use ringkeeper_machines::replica::check_old_purge;
+use ringkeeper_machines::replica::{OldPurge, check_old_purge};
 use ringkeeper_server::{DataDirs, IoBackend, check_directories};
 use ringkeeper_state::journal::PROGRESS_FILE;
 use ringkeeper_state::tree::TreeRules;
@@ -195,10 +195,10 @@ impl Findings {
             // The purge of releases 0.1 and 0.2 could delete one journal file too many. This release may take that for
             // lost data, so warn before the upgrade.
             let damage = check_old_purge(&DataDirs::new(&journal.data_dir, &journal.data_log_dir), rules);
-            self.warnings.extend(damage.map(|why| {
+            self.warnings.extend(damage.map(|OldPurge { damage: why, is_only_unverifiable }| {
                 let mut text = format!("a server would treat the data as damaged: {why} [RK2004]");
                 // If the advice is to delete the progress files, append the exact command.
-                if why.advice.contains(PROGRESS_FILE) {
+                if is_only_unverifiable {
                     let paths = [&journal.data_dir, &journal.data_log_dir]
                         .map(|dir| format!("{}/ringkeeper/{PROGRESS_FILE}", dir.display()));
                     text.extend(

@@ -1,9 +1,6 @@
 //! The lines of `srvr` that the commands look for. Members of another release write and read them too, so their words
 //! must not change.
 
-// The public types `Malformed` and `SnapshotError` give a cause only as a string.
-pub const FIELD_TOO_LONG: &str = "a field is longer than jute.maxbuffer can allow on this link";
-
 /// Begins a line in a leader's `srvr` about a voter that the leader cannot connect to. `ID at ADDRESS` follows.
 pub const CANNOT_DIAL: &str = "Cannot dial: server ";
 

@@ -209,9 +209,9 @@ impl DigestInput<'_> {
         ]);
         let mut session = vec![&secret[..], b":", self.nonce, b":", self.cnonce];
         session.extend(self.authzid.iter().flat_map(|authzid| [&b":"[..], authzid]));
-        let (session, ha2) = (hex(&hash(&session)), hex(&hash(&[method.as_bytes(), b":", self.uri])));
+        let (session, ha2) = (hex::encode(&hash(&session)), hex::encode(&hash(&[method.as_bytes(), b":", self.uri])));
         let nonces = [self.nonce, b":00000001:", self.cnonce].concat();
-        hex(&hash(&[session.as_bytes(), b":", &nonces, b":auth:", ha2.as_bytes()]))
+        hex::encode(&hash(&[session.as_bytes(), b":", &nonces, b":auth:", ha2.as_bytes()]))
     }
 }
 
@@ -219,10 +219,6 @@ fn hash(parts: &[&[u8]]) -> [u8; 16] {
     let mut hash = Md5::new();
     parts.iter().for_each(|part| hash.update(part));
     hash.finalize().into()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Encodes `text` in ISO 8859-1 if possible, otherwise in UTF-8. RFC 2831 demands this before hashing.

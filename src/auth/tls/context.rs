@@ -313,7 +313,7 @@ fn open<'a>(file: &'a StoreFile, key: &str, read: Read<'_>) -> Result<Option<(&'
         passwords.push(String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).into_owned());
         passwords.dedup();
     }
-    let attempts = passwords.iter().map(|password| store::open_any(&bytes, password));
+    let attempts = passwords.iter().map(|password| store::open(&bytes, password));
     let store = attempts.reduce(Result::or).expect("there is a password");
     let store = store.map_err(|what| format!("{} {what} ({key}.*)", path.display()))?;
     Ok(Some((path, store)))

@@ -9,10 +9,6 @@ use x509_parser::signature_algorithm::SignatureAlgorithm;
 
 use super::names::java_name;
 
-/// Every message about a refused certificate contains this word. TLS errors are plain strings in the public API, so
-/// commands recognize such a failure by searching for it.
-pub const CERTIFICATE: &str = "certificate";
-
 /// The names of this side's trust store and key store, for messages.
 pub(super) type StoreNames = (&'static str, &'static str);
 
@@ -133,22 +129,22 @@ fn in_words(name: &dyn std::fmt::Debug) -> String {
 
 pub(super) fn explain(error: &Error, (trust, key): StoreNames) -> String {
     match error {
-        Error::InvalidCertificate(fault) => format!("its {CERTIFICATE} {}", explain_certificate(fault, trust)),
+        Error::InvalidCertificate(fault) => format!("its certificate {}", explain_certificate(fault, trust)),
         Error::NoCertificatesPresented => {
-            format!("it shows no {CERTIFICATE}, and needs one from a CA in this server's trust store")
+            "it shows no certificate, and needs one from a CA in this server's trust store".to_owned()
         }
         Error::InvalidMessage(_) => "it does not speak TLS at this port".to_owned(),
-        Error::AlertReceived(Alert::CertificateRequired) => format!("it wants a {CERTIFICATE}; give {key}"),
+        Error::AlertReceived(Alert::CertificateRequired) => format!("it wants a certificate; give {key}"),
         Error::AlertReceived(Alert::CertificateExpired) => {
-            format!("it says that the {CERTIFICATE} in {key} has expired; renew it")
+            format!("it says that the certificate in {key} has expired; renew it")
         }
         Error::AlertReceived(Alert::CertificateRevoked) => {
-            format!("it says that the {CERTIFICATE} in {key} is revoked")
+            format!("it says that the certificate in {key} is revoked")
         }
         Error::AlertReceived(
             Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate,
         ) => {
-            format!("it rejects the {CERTIFICATE} in {key}; its trust store needs that certificate's CA")
+            format!("it rejects the certificate in {key}; its trust store needs that certificate's CA")
         }
         Error::AlertReceived(Alert::ProtocolVersion)
         | Error::PeerIncompatible(
@@ -161,7 +157,7 @@ pub(super) fn explain(error: &Error, (trust, key): StoreNames) -> String {
             "no version of TLS is common to both; enable TLSv1.2 or TLSv1.3 on both sides (enabledProtocols)".to_owned()
         }
         Error::AlertReceived(Alert::HandshakeFailure) => {
-            format!("it ends the handshake: it wants a {CERTIFICATE} ({key}), or no cipher suite is common to both")
+            format!("it ends the handshake: it wants a certificate ({key}), or no cipher suite is common to both")
         }
         Error::AlertReceived(alert) => {
             format!("it ends the connection with the alert \"{}\"; its log says why", in_words(alert))

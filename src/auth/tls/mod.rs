@@ -42,12 +42,12 @@ mod tests;
 
 pub use client::Client;
 pub use context::{Context, Served};
-pub use diagnosis::{CERTIFICATE, unlike_java};
+pub use diagnosis::unlike_java;
 pub use issue::{Authority, Holder};
 pub use names::Facts;
 pub use ringkeeper_wire::base::acl_names::is_x509_name as is_name;
 pub use session::{HANDSHAKE, Session, Took};
 pub use settings::{ClientAuth, PeerKind, Secret, Settings, StoreFile};
 pub use store::key_beside;
-pub use store::{Kind, Store, open, open_any};
+pub use store::{Kind, Store, open};
 pub use suites::{Protocol, Suite};

@@ -163,11 +163,7 @@ fn java_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     match named.filter(|_| STRING_TAGS.contains(&tag)).zip(str::from_utf8(value).ok()) {
         Some(((_, name), text)) => format!("{name}={}", escaped(text)),
         None => {
-            let mut text = format!("{}=#", named.map_or(&*kind, |(_, name)| name));
-            for byte in der::encode(tag as u8, &[value]) {
-                write!(text, "{byte:02x}").expect("a String takes everything");
-            }
-            text
+            format!("{}=#{}", named.map_or(&*kind, |(_, name)| name), hex::encode(der::encode(tag as u8, &[value])))
         }
     }
 }

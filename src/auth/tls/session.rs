@@ -8,7 +8,6 @@ use ringkeeper_wire::base::WallMs;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, HandshakeKind, ServerConfig, ServerConnection};
 
-use super::CERTIFICATE;
 use super::client::Client;
 use super::context::Context;
 use super::names::Facts;
@@ -146,9 +145,9 @@ impl Session {
     /// the certificate may have expired since the first handshake.
     pub fn other(&self, address: IpAddr, hosts: &[String], now: WallMs) -> Result<Option<String>, String> {
         let Some(certificate) = self.tls.peer_certificates().and_then(|chain| chain.first()) else { return Ok(None) };
-        let facts = Facts::of(certificate).ok_or_else(|| format!("its {CERTIFICATE} cannot be read"))?;
+        let facts = Facts::of(certificate).ok_or_else(|| "its certificate cannot be read".to_owned())?;
         if !(facts.valid.0..=facts.valid.1).contains(&(now.0 / 1000)) {
-            return Err(format!("its {CERTIFICATE} ({}) is not valid now", facts.subject));
+            return Err(format!("its certificate ({}) is not valid now", facts.subject));
         }
         if let Some(setting) = self.hostname_setting
             && !facts.names(address)
@@ -158,7 +157,7 @@ impl Session {
             let other_hosts: String =
                 hosts.iter().filter(|host| **host != peer_address).map(|host| format!(" or {host}")).collect();
             return Err(format!(
-                "its {CERTIFICATE} ({}) does not name {peer_address}{other_hosts} ({setting})",
+                "its certificate ({}) does not name {peer_address}{other_hosts} ({setting})",
                 facts.subject
             ));
         }

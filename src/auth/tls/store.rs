@@ -51,14 +51,9 @@ pub fn key_beside(path: &Path) -> Option<PathBuf> {
     path.extension().is_some_and(|end| end == "crt").then(|| path.with_extension("key"))
 }
 
-/// Reads a store. The format is detected from the content and `_kind` is ignored, because many .jks files contain
-/// PKCS12. The error is a phrase to print after the file name.
-pub fn open(_kind: Kind, bytes: &[u8], password: &str) -> Result<Store, String> {
-    open_any(bytes, password)
-}
-
-/// Like [`open`], without the unused argument.
-pub fn open_any(bytes: &[u8], password: &str) -> Result<Store, String> {
+/// Reads a store. The format is detected from the content, because many .jks files contain PKCS12. The error is a phrase
+/// to print after the file name.
+pub fn open(bytes: &[u8], password: &str) -> Result<Store, String> {
     match bytes {
         [] => Err("is empty".to_owned()),
         _ if bytes.starts_with(&jks::MAGIC) => jks::read(bytes, password),

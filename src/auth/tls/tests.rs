@@ -66,41 +66,32 @@ fn refusal(settings: &Settings) -> String {
 
 #[test]
 fn every_kind_of_store_holds_the_same() {
-    let own = |name: &str, kind| {
-        let identity =
-            open(kind, bytes(name), "secret").unwrap_or_else(|error| panic!("{name}: {error}")).identity.unwrap();
+    let own = |name: &str| {
+        let identity = open(bytes(name), "secret").unwrap_or_else(|error| panic!("{name}: {error}")).identity.unwrap();
         assert!(matches!(identity.key, PrivateKeyDer::Pkcs8(_)), "{name}");
         identity.chain
     };
-    let chain = own("server.pem", Kind::Pem);
+    let chain = own("server.pem");
     assert_eq!(chain.len(), 1);
-    for (name, kind) in [
-        ("server.jks", Kind::Jks),
-        ("server.p12", Kind::Pkcs12),
-        // Java takes either for the other.
-        ("server.p12", Kind::Jks),
-        ("server.jks", Kind::Pkcs12),
-        ("sealed.pem", Kind::Pem),
-        ("sealed-old.pem", Kind::Pem),
-    ] {
-        assert_eq!(own(name, kind), chain, "{name}");
+    for name in ["server.jks", "server.p12", "sealed.pem", "sealed-old.pem"] {
+        assert_eq!(own(name), chain, "{name}");
     }
-    let trusted = |name: &str, kind| {
-        let mut found = open(kind, bytes(name), "secret").unwrap().trusted;
+    let trusted = |name: &str| {
+        let mut found = open(bytes(name), "secret").unwrap().trusted;
         found.sort_by_key(|certificate| certificate.to_vec());
         found
     };
-    assert_eq!(trusted("trust.jks", Kind::Jks), trusted("trust.p12", Kind::Pkcs12));
-    assert_eq!(trusted("trust.jks", Kind::Jks).len(), 2);
-    assert_eq!(trusted("authority.pem", Kind::Pem).len(), 1);
+    assert_eq!(trusted("trust.jks"), trusted("trust.p12"));
+    assert_eq!(trusted("trust.jks").len(), 2);
+    assert_eq!(trusted("authority.pem").len(), 1);
 }
 
 #[test]
 fn a_store_that_cannot_be_read_says_why() {
-    for (name, kind) in [("server.jks", Kind::Jks), ("server.p12", Kind::Pkcs12), ("sealed.pem", Kind::Pem)] {
-        let error = open(kind, bytes(name), "wrong").err().unwrap();
+    for name in ["server.jks", "server.p12", "sealed.pem"] {
+        let error = open(bytes(name), "wrong").err().unwrap();
         assert_eq!(error, "does not open with this password, or is damaged", "{name}");
-        assert!(open(kind, &bytes(name)[..bytes(name).len() / 2], "secret").is_err() || kind == Kind::Pem, "{name}");
+        assert!(open(&bytes(name)[..bytes(name).len() / 2], "secret").is_err() || name.ends_with(".pem"), "{name}");
     }
     for (change, expected) in [
         (Settings { key_store: StoreFile::default(), ..settings() }, "ssl.keyStore.location is not set"),

@@ -77,7 +77,7 @@ fn attribute(text: &str) -> Option<String> {
     };
     // Encode the value as DER: tag, length, bytes. Only one-byte lengths are supported.
     let length = u8::try_from(value.len()).ok().filter(|it| *it < 0x80 && value.is_ascii())?;
-    let digits = String::from_iter([tag, length].into_iter().chain(value.bytes()).map(|byte| format!("{byte:02x}")));
+    let digits = hex::encode([&[tag, length], value.as_bytes()].concat());
     Some(format!("{kind}=#{digits}"))
 }
 

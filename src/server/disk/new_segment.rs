@@ -76,7 +76,7 @@ impl NewSegment {
         }
         let Some(freed) = reusable.take_for(self.segment, self.bytes) else { return Ok(false) };
         match self.rename_into_place(freed.path()) {
-            // Another process has deleted the reusable file file.
+            // Another process has deleted the reusable file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             taken => taken?,
         }

@@ -39,6 +39,7 @@ pub(super) fn add(
                     Ok(false)
                 }
                 Err(SnapshotError::Io(error)) => Err(error),
+                Err(error @ SnapshotError::FieldTooLong { .. }) => Err(std::io::Error::other(error)),
             };
             if let Err(error) = &outcome {
                 tracing::warn!(code = "RK2104", %zxid, %error, "a snapshot cannot be read now; older ones are kept until it can");

@@ -106,8 +106,7 @@ impl Packing {
         frame.resize(size_of::<FrameHead>(), 0);
         let (start, mut first_header) = (self.offset, None);
         while self.offset < start + FRAME_SPAN_BYTES
-            && let Some(batch) =
-                self.walk.next_batch(&mut |_, offset, length, into| file.read_at(offset, length, into))?
+            && let Some(batch) = self.walk.next(&mut |_, offset, length, into| file.read_at(offset, length, into))?
         {
             frame.extend_from_slice(batch.header.record_count.as_bytes());
             for (_, body) in batch.records() {

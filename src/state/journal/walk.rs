@@ -120,12 +120,7 @@ impl Walk {
     /// The next batch; `None` where the journal ends.
     ///
     /// Errors: a segment cannot be read, or a batch does not continue the one before.
-    pub fn next(&mut self, read: &mut ReadSegment<'_>) -> Result<Option<Walked<'_>>, String> {
-        Ok(self.next_batch(read)?)
-    }
-
-    /// As [`Walk::next`], but with a typed error. `next` keeps its `String` error for compatibility.
-    pub(super) fn next_batch(&mut self, read: &mut ReadSegment<'_>) -> Result<Option<Walked<'_>>, WalkError> {
+    pub fn next(&mut self, read: &mut ReadSegment<'_>) -> Result<Option<Walked<'_>>, WalkError> {
         let Some((header, start)) = self.find_next_batch(read)? else { return Ok(None) };
         let bytes = &self.window[start..start + header.disk_bytes()];
         self.check_chain(&header, bytes).map_err(|fault| WalkError::Broken {

@@ -44,6 +44,9 @@ pub enum SnapshotError {
     /// `offset` is the start of the bad part, in bytes from the start of the file.
     #[error("at offset {offset}: {what}")]
     Bad { offset: u64, what: String },
+    /// Only a snapshot in Apache's format has a limit for its fields.
+    #[error("at offset {offset}: a field is longer than jute.maxbuffer can allow on this link")]
+    FieldTooLong { offset: u64 },
 }
 
 impl From<std::io::Error> for SnapshotError {

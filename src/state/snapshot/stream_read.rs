@@ -119,6 +119,7 @@ impl StreamReader {
                         return Ok(None);
                     }
                 }
+                Err(Lack::FieldTooLong) => return Err(SnapshotError::FieldTooLong { offset: self.offset }),
                 Err(Lack::Malformed(Malformed(what))) => {
                     return Err(SnapshotError::Bad { offset: self.offset, what: what.into() });
                 }

@@ -86,7 +86,8 @@ fn algorithm_of(zoo_cfg: &Path) -> Result<DigestAlg, String> {
     let (config, errors) = assemble_all(&Request::file(zoo_cfg), &Machine);
     // The list of settings is empty only if the file could not be read or parsed at all.
     let is_unparsed = config.effective.is_empty();
-    let error = errors.iter().find(|error| is_unparsed || error.problem.contains(ALGORITHM_KEY));
+    let error =
+        errors.iter().find(|error| is_unparsed || error.key.as_deref().is_some_and(|key| key.ends_with(ALGORITHM_KEY)));
     error.map_or(Ok(config.auth.digest_algorithm), |error| Err(error.to_string()))
 }
 

@@ -14,15 +14,14 @@ use ringkeeper_state::tree::auth::DigestAlg;
 
 const ZOO_CFG: &str = "/conf/zoo.cfg";
 
-/// A fake host whose only file is zoo.cfg. Holds that file's contents, and the paths of the other files requested.
-struct FakeHost(Vec<u8>, RefCell<Vec<String>>);
+/// A fake host whose only file is zoo.cfg. Holds that file's contents.
+struct FakeHost(Vec<u8>);
 
 impl Outside for FakeHost {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         if path == Path::new(ZOO_CFG) {
             return Ok(self.0.clone());
         }
-        self.1.borrow_mut().push(path.display().to_string());
         Err(io::ErrorKind::NotFound.into())
     }
     fn resolve(&self, host: &str) -> Option<IpAddr> {
@@ -68,14 +67,12 @@ pub(super) fn check(links: &[String]) -> Outcome {
     }
     let places = Places { data: "/data".into(), journal: "/data".into(), secrets: "/secrets".into() };
     let written = Written::of(&mut super::environment(), &places)?;
-    let host = FakeHost(written.zoo_cfg(b""), RefCell::default());
+    let host = FakeHost(written.zoo_cfg(b""));
     let (config, errors) = assemble_all(&Request::file(ZOO_CFG), &host);
     check_access_rules(config.auth.digest_algorithm)?;
     // This pod lacks the servers' volumes and Secrets. So ignore errors that name a missing file, and report only
     // invalid or unsupported values.
-    let missing = host.1.into_inner();
-    let mut errors =
-        errors.into_iter().chain(config.refusals).filter(|it| !missing.iter().any(|file| it.problem.contains(file)));
+    let mut errors = errors.into_iter().chain(config.refusals).filter(|it| !it.names_unreadable_file);
     errors
         .find(|it| matches!(it.kind, ConfigErrorKind::Value | ConfigErrorKind::Unsupported))
         .map_or(Ok(()), |it| Err(it.into()))

@@ -3,8 +3,7 @@
 
 use super::Malformed;
 
-/// Printed for the operator when this fault ends a link between members.
-const TOO_LONG: Malformed = Malformed(crate::phrases::FIELD_TOO_LONG);
+const TOO_LONG: Malformed = Malformed("a field is longer than jute.maxbuffer can allow on this link");
 
 /// Why a value could not be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,6 +11,8 @@ pub enum Lack {
     /// The value is not complete. Reading can succeed only when the [`Partial`] holds at least this many bytes, counted
     /// from its start.
     Bytes(usize),
+    /// A string or buffer is longer than the reader allows.
+    FieldTooLong,
     Malformed(Malformed),
 }
 
@@ -27,6 +28,7 @@ impl Lack {
     pub fn to_be_awaited<T>(self) -> Result<Option<T>, Malformed> {
         match self {
             Lack::Bytes(_) => Ok(None),
+            Lack::FieldTooLong => Err(TOO_LONG),
             Lack::Malformed(fault) => Err(fault),
         }
     }
@@ -78,7 +80,7 @@ impl<'a> Partial<'a> {
             length => usize::try_from(length).map_err(|_| Malformed("negative length"))?,
         };
         if length > self.field_bytes_max {
-            return Err(TOO_LONG.into());
+            return Err(Lack::FieldTooLong);
         }
         let end = self.at.saturating_add(length);
         let bytes = self.bytes.get(self.at..end).ok_or(Lack::Bytes(end))?;
@@ -105,7 +107,7 @@ mod tests {
         assert_eq!(whole.i64(), Err(Lack::Bytes(19)));
         assert_eq!(Partial::new(&bytes[..2], 3).buffer(), Err(Lack::Bytes(4)));
         assert_eq!(Partial::new(&bytes[..6], 3).buffer(), Err(Lack::Bytes(7)));
-        assert!(matches!(Partial::new(&bytes[..4], 2).buffer(), Err(Lack::Malformed(_))));
+        assert!(matches!(Partial::new(&bytes[..4], 2).buffer(), Err(Lack::FieldTooLong)));
         assert!(matches!(Partial::new(&[0xff, 0xff, 0xff, 0xfe], 2).buffer(), Err(Lack::Malformed(_))));
         assert_eq!(Partial::new(&bytes[7..], 2).text(), Err(Lack::Malformed(Malformed::NULL_STRING)));
     }

@@ -43,9 +43,8 @@ fn make_store(rng: &mut Generator) -> Vec<u8> {
 }
 
 fn read_store(input: &[u8]) {
-    let Some((number, bytes)) = input.split_first() else { return };
-    let kind = FILES[usize::from(*number) % FILES.len()].0;
-    match open(kind, bytes, "secret") {
+    let Some((_, bytes)) = input.split_first() else { return };
+    match open(bytes, "secret") {
         Ok(store) => {
             let own = store.identity.into_iter().flat_map(|identity| identity.chain);
             for facts in own.chain(store.trusted).filter_map(|certificate| Facts::of(&certificate)) {

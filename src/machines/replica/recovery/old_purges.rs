@@ -30,14 +30,23 @@ pub(crate) fn may_lack_overlap_segment(media: &dyn BootMedia, inventory: &Invent
         && oldest_segment(inventory).is_some_and(starts_later)
 }
 
+/// Why a start would refuse a directory that an old release has purged.
+pub struct OldPurge {
+    pub damage: Damage,
+    /// The data would be accepted without its progress files.
+    pub is_only_unverifiable: bool,
+}
+
 /// Returns the reason why a start would refuse such a directory, if any. For other directories, reads only file
 /// headers.
-pub fn check_old_purge(media: &dyn BootMedia, rules: TreeRules) -> Option<Damage> {
+pub fn check_old_purge(media: &dyn BootMedia, rules: TreeRules) -> Option<OldPurge> {
     let inventory = Inventory::take(media).ok()?;
     let is_purged = may_lack_overlap_segment(media, &inventory, *inventory.snapshots.last()?);
-    // Replay the whole journal as a start would. The 1 is a placeholder for the identity of a new journal.
+    // Replay the whole journal as a start would. The 1 is a placeholder for the id of a new journal.
     match is_purged.then(|| rebuild(media, &inventory, rules, None, 1, |_, _| {}))? {
-        Err(BootError::Damage(damage)) => Some(damage),
+        Err(BootError::Damage(damage)) => {
+            Some(OldPurge { is_only_unverifiable: damage == unverifiable_gap_error(&inventory), damage })
+        }
         _ => None,
     }
 }

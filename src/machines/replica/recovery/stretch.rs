@@ -184,7 +184,8 @@ impl Stretch {
         let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
         let mut scanned_bytes = 0;
         while scanned_bytes < STEP_BYTES {
-            let Some(batch) = self.walk.next(&mut read).map_err(StretchError::Unreadable)? else {
+            let Some(batch) = self.walk.next(&mut read).map_err(|why| StretchError::Unreadable(why.to_string()))?
+            else {
                 return Err(StretchError::EndsBefore(through));
             };
             scanned_bytes += batch.disk_bytes();
@@ -234,7 +235,11 @@ impl Stretch {
         let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
         let mut scanned_bytes = 0;
         while scanned_bytes < STEP_BYTES {
-            let batch = self.walk.next(&mut read).map_err(StretchError::Unreadable)?.ok_or(StretchError::Shortened)?;
+            let batch = self
+                .walk
+                .next(&mut read)
+                .map_err(|why| StretchError::Unreadable(why.to_string()))?
+                .ok_or(StretchError::Shortened)?;
             scanned_bytes += batch.disk_bytes();
             for (zxid, record) in batch.records().filter(|(zxid, _)| *zxid > after && *zxid <= through) {
                 put_committed(&mut self.chunk, zxid, Bytes::copy_from_slice(record));
