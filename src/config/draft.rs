@@ -25,7 +25,7 @@ impl Setting {
     }
 
     /// An error about this value.
-    pub fn wrong(&self, problem: impl std::fmt::Display, remedy: impl Into<String>) -> ConfigError {
+    pub(crate) fn wrong(&self, problem: impl std::fmt::Display, remedy: impl Into<String>) -> ConfigError {
         let problem = format!("{}={} {problem}", self.key, self.shown());
         ConfigError {
             key: Some(self.key.as_str().into()),

@@ -46,7 +46,7 @@ impl Placement {
 }
 
 /// The maximum number of shards. Each costs a thread, an io_uring instance and its own index of the znodes.
-pub const SHARDS_MAX: usize = 256;
+pub(crate) const SHARDS_MAX: usize = 256;
 
 /// Places replica and shards on the CPUs of `mask` (the process' affinity mask, in any order).
 ///

@@ -11,7 +11,7 @@ use super::properties;
 
 /// The key that holds this server's server.N line while the member list omits it. The server needs that line to
 /// restart.
-pub const OWN_LINE: &str = "ringkeeper.ownLine";
+pub(crate) const OWN_LINE: &str = "ringkeeper.ownLine";
 
 /// Set when a reconfig replaces 0.0.0.0 in this server's own line by a host, so that it keeps listening on all
 /// addresses.

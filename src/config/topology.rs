@@ -71,7 +71,7 @@ impl Topology {
     }
 
     /// The CPU for replication: an isolated CPU, or else a CPU of the largest NUMA node.
-    pub fn best(&self) -> Option<Cpu> {
+    pub(crate) fn best(&self) -> Option<Cpu> {
         let node_size = |cpu: &Cpu| self.cpus.iter().filter(|other| other.node == cpu.node).count();
         self.cpus.iter().copied().min_by_key(|cpu| (!cpu.is_isolated, Reverse(node_size(cpu))))
     }
@@ -79,7 +79,7 @@ impl Topology {
     /// All CPUs in the order in which the server's event-loop threads take them: `first`, the rest of its NUMA node,
     /// then other nodes.
     /// Within a node, separate cores come before second hyperthreads, and the hyperthreads of `first` come last.
-    pub fn order_from(&self, first: Cpu) -> Vec<usize> {
+    pub(crate) fn order_from(&self, first: Cpu) -> Vec<usize> {
         let mut order = self.cpus.clone();
         order.sort_by_cached_key(|cpu| {
             let thread = self.cpus.iter().filter(|other| other.core == cpu.core && other.number < cpu.number).count();

@@ -14,7 +14,7 @@ pub fn parse_hex(text: &str) -> Option<i64> {
 pub mod hex {
     use super::*;
 
-    pub fn serialize<S: Serializer>(number: &i64, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(number: &i64, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(&format_args!("{number:#x}"))
     }
 
@@ -28,7 +28,7 @@ pub mod zxid {
 
     use super::*;
 
-    pub fn serialize<S: Serializer>(zxid: &Zxid, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(zxid: &Zxid, to: S) -> Result<S::Ok, S::Error> {
         hex::serialize(&zxid.0, to)
     }
 
@@ -37,7 +37,7 @@ pub mod zxid {
     }
 }
 
-pub mod some_zxid {
+pub(crate) mod some_zxid {
     use ringkeeper_wire::base::Zxid;
 
     use super::*;
@@ -45,11 +45,11 @@ pub mod some_zxid {
     #[derive(Serialize, Deserialize)]
     struct Form(#[serde(with = "zxid")] Zxid);
 
-    pub fn serialize<S: Serializer>(zxid: &Option<Zxid>, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(zxid: &Option<Zxid>, to: S) -> Result<S::Ok, S::Error> {
         zxid.map(Form).serialize(to)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Zxid>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Zxid>, D::Error> {
         Ok(Option::<Form>::deserialize(from)?.map(|form| form.0))
     }
 }
@@ -59,7 +59,7 @@ pub mod session {
 
     use super::*;
 
-    pub fn serialize<S: Serializer>(session: &SessionId, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(session: &SessionId, to: S) -> Result<S::Ok, S::Error> {
         hex::serialize(&session.0, to)
     }
 
@@ -73,7 +73,7 @@ pub mod time {
 
     use super::*;
 
-    pub fn serialize<S: Serializer>(time: &WallMs, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(time: &WallMs, to: S) -> Result<S::Ok, S::Error> {
         time.0.serialize(to)
     }
 
@@ -94,7 +94,7 @@ pub mod point {
         time: i64,
     }
 
-    pub fn serialize<S: Serializer>(point: &Option<(Zxid, WallMs)>, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(point: &Option<(Zxid, WallMs)>, to: S) -> Result<S::Ok, S::Error> {
         point.map(|(zxid, time)| Point { zxid, time: time.0 }).serialize(to)
     }
 
@@ -109,7 +109,7 @@ pub mod value {
 
     use super::*;
 
-    pub fn serialize<S: Serializer>(value: &Option<Bytes>, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(value: &Option<Bytes>, to: S) -> Result<S::Ok, S::Error> {
         value.as_ref().map(|value| BASE64_STANDARD.encode(value)).serialize(to)
     }
 
@@ -131,7 +131,7 @@ pub mod acl {
         perms: i32,
     }
 
-    pub fn serialize<S: Serializer>(list: &[Acl], to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(list: &[Acl], to: S) -> Result<S::Ok, S::Error> {
         let entry =
             |acl: &Acl| Entry { scheme: acl.id.scheme.to_string(), id: acl.id.id.to_string(), perms: acl.perms };
         to.collect_seq(list.iter().map(entry))
@@ -172,7 +172,7 @@ pub mod stat {
         num_children: i32,
     }
 
-    pub fn serialize<S: Serializer>(stat: &Stat, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(stat: &Stat, to: S) -> Result<S::Ok, S::Error> {
         Form::serialize(stat, to)
     }
 

@@ -100,7 +100,7 @@ fn parse_time(lower: &str) -> Option<WallMs> {
 }
 
 /// Formats a requested time for an error message. A time before 2001 was probably meant as a zxid, so it gets a hint.
-pub fn as_read(time: WallMs) -> String {
+pub(crate) fn as_read(time: WallMs) -> String {
     match time.0 {
         ms @ 1..1_000_000_000_000 => {
             format!("{} ({ms} is read as milliseconds since 1970; as a zxid write {ms:#x})", utc(time))

@@ -13,7 +13,8 @@ use super::{Control, Failure, Unanswered};
 use crate::forbidden;
 
 /// One action for each permission.
-pub const ALL_ACTIONS: &[Action] = &[Action::Read, Action::SetData, Action::Create, Action::Delete, Action::SetAcl];
+pub(crate) const ALL_ACTIONS: &[Action] =
+    &[Action::Read, Action::SetData, Action::Create, Action::Delete, Action::SetAcl];
 
 /// Whether a refusal is recorded for `ringkeeper access refusals`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,7 +46,7 @@ impl Control {
 
 impl CallerAccess {
     /// Passes every ACL and every rule.
-    pub fn unrestricted() -> CallerAccess {
+    pub(crate) fn unrestricted() -> CallerAccess {
         CallerAccess { enforcer: None, ids: vec![Id::new(SUPER, "")], address: Ipv4Addr::UNSPECIFIED.into() }
     }
 
@@ -75,14 +76,14 @@ impl CallerAccess {
     }
 
     /// Requires the actions in every subtree that has a rule. For requests that cover all znodes, such as a snapshot.
-    pub fn require_everywhere(&self, actions: &[Action]) -> Result<(), Failure> {
+    pub(crate) fn require_everywhere(&self, actions: &[Action]) -> Result<(), Failure> {
         let refused =
             actions.iter().find(|action| !self.passes(|it, who| it.allows_at(Port::Admin, who, **action, None)));
         refused.map_or(Ok(()), |action| Err(refusal(*action, "every listed subtree")))
     }
 
     /// Whether the rules allow the action in every listed subtree. A refusal is not recorded.
-    pub fn allows_everywhere(&self, action: Action) -> bool {
+    pub(crate) fn allows_everywhere(&self, action: Action) -> bool {
         self.passes(|it, who| it.enforced().is_none_or(|rules| rules.decide_everywhere(who, action).is_ok()))
     }
 
@@ -95,7 +96,7 @@ impl CallerAccess {
     }
 
     /// Whether the caller has logged in with one of these schemes. A digest user counts only if `[users]` lists it.
-    pub fn has_checked_login(&self, schemes: &[String]) -> bool {
+    pub(crate) fn has_checked_login(&self, schemes: &[String]) -> bool {
         self.passes(|enforcer, who| enforcer.admits(Port::Admin, who, schemes))
     }
 }

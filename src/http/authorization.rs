@@ -75,7 +75,7 @@ impl Control {
     }
 
     /// The access rules for the identities that the caller would have at a client port.
-    pub async fn access_of_request(&self, request: &Parts) -> Result<CallerAccess, Failure> {
+    pub(crate) async fn access_of_request(&self, request: &Parts) -> Result<CallerAccess, Failure> {
         let (mut ids, address) = (self.identify(request).unwrap_or_default(), self.address_of(request));
         let certificate = Caller::of(request).certificate.as_ref().filter(|_| self.shares_client_trust_store());
         ids.retain(|id| id.scheme != "x509");
@@ -85,7 +85,7 @@ impl Control {
     }
 
     /// The access with which the caller sees paths. Fails if the client port would not admit the caller.
-    pub async fn require_data_access(&self, request: &Parts) -> Result<CallerAccess, Failure> {
+    pub(crate) async fn require_data_access(&self, request: &Parts) -> Result<CallerAccess, Failure> {
         if let Some(access) = self.unrestricted_access(request) {
             return Ok(access);
         }

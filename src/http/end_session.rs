@@ -38,11 +38,11 @@ pub struct Target {
 }
 
 /// For the commands, which say what they wait for.
-pub fn wait_as_json(HolderWait { holders, ephemerals, timeout_ms, ms_max }: HolderWait) -> Value {
+pub(crate) fn wait_as_json(HolderWait { holders, ephemerals, timeout_ms, ms_max }: HolderWait) -> Value {
     json!({ "holders": holders, "ephemerals": ephemerals, "timeout_ms": timeout_ms, "ms_max": ms_max })
 }
 
-pub async fn from_cli(State(control): State<Control>, Query(target): Query<Target>, request: Parts) -> Answer {
+pub(crate) async fn from_cli(State(control): State<Control>, Query(target): Query<Target>, request: Parts) -> Answer {
     let mut ids = control.identify(&request).unwrap_or_default();
     // Record the caller's address exactly once, whichever scheme it has used.
     ids.retain(|id| id.scheme != "ip");

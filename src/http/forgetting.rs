@@ -51,20 +51,20 @@ impl Control {
     }
 
     /// Allows the caller to continue from `zxid`, once.
-    pub fn remember_backup_position(&self, request: &Parts, zxid: Zxid) {
+    pub(crate) fn remember_backup_position(&self, request: &Parts, zxid: Zxid) {
         let mut positions = locked(&self.forgetting.positions);
         positions.push_front((self.backup_position(request, zxid), Instant::now()));
         positions.truncate(POSITIONS_MAX);
     }
 
     /// Whether the caller has followed up to `zxid`.
-    pub fn has_backup_position(&self, request: &Parts, zxid: Zxid) -> bool {
+    pub(crate) fn has_backup_position(&self, request: &Parts, zxid: Zxid) -> bool {
         let caller = self.backup_position(request, zxid);
         position(&locked(&self.forgetting.positions), &caller).is_some()
     }
 
     /// Like [`Control::has_backup_position`], but uses up the permission.
-    pub fn take_backup_position(&self, request: &Parts, zxid: Zxid) -> bool {
+    pub(crate) fn take_backup_position(&self, request: &Parts, zxid: Zxid) -> bool {
         let (mut positions, caller) = (locked(&self.forgetting.positions), self.backup_position(request, zxid));
         position(&positions, &caller).and_then(|at| positions.remove(at)).is_some()
     }

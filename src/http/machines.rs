@@ -135,7 +135,7 @@ impl Machines {
     }
 
     /// Sends `call` to a shard, without a timeout or a result. The caller must limit the number of such calls.
-    pub fn send_to_shard(&self, number: usize, call: MachineCall<Shard, shard::Effects>) {
+    pub(crate) fn send_to_shard(&self, number: usize, call: MachineCall<Shard, shard::Effects>) {
         if let Ok(executors) = self.executors() {
             (executors.shards[number].sender)(call);
         }

@@ -41,13 +41,13 @@ impl AdminKey {
 }
 
 impl Control {
-    pub fn has_admin_key(&self, request: &Parts) -> bool {
+    pub(crate) fn has_admin_key(&self, request: &Parts) -> bool {
         let (Some(key), Some(given)) = (&*self.admin_key, request.headers.get(admin_key::HEADER)) else { return false };
         Caller::of(request).is_local && key.value.as_bytes().ct_eq(given.as_bytes()).into()
     }
 
     /// The access of an operator, which nothing restricts. `None` for any other caller.
-    pub fn unrestricted_access(&self, request: &Parts) -> Option<CallerAccess> {
+    pub(crate) fn unrestricted_access(&self, request: &Parts) -> Option<CallerAccess> {
         let is_super = || self.identify(request).is_ok_and(|ids| ids.iter().any(|id| id.scheme == SUPER));
         (self.has_admin_key(request) || is_super()).then(CallerAccess::unrestricted)
     }
@@ -56,7 +56,7 @@ impl Control {
     ///
     /// `actions_everywhere` and `recording` matter only under Apache's rule. The access rules must then allow these
     /// actions in every subtree. For example, a snapshot needs `Read`.
-    pub async fn require_operator(
+    pub(crate) async fn require_operator(
         &self,
         request: &Parts,
         actions_everywhere: &[Action],

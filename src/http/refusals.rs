@@ -58,20 +58,20 @@ async fn transient_parents(control: &Control) -> Result<Vec<String>, Failure> {
 }
 
 /// The rules of one file, and what each shard has recorded under them.
-pub struct FileTables {
+pub(crate) struct FileTables {
     pub rules: Arc<AccessRules>,
     pub of_shards: Vec<RefusalTable>,
 }
 
 #[derive(Default)]
-pub struct Tables {
+pub(crate) struct Tables {
     pub present: Option<FileTables>,
     pub mode: &'static str,
     pub candidate: Option<FileTables>,
 }
 
 impl Tables {
-    pub async fn of(control: &Control) -> Result<Tables, Failure> {
+    pub(crate) async fn of(control: &Control) -> Result<Tables, Failure> {
         let enforcers = control.machines.shards(|shard, _, _| shard.enforcer()).await?;
         let tables = compute(move || {
             let Some(Some(first)) = enforcers.first() else { return Tables::default() };
@@ -89,7 +89,7 @@ impl Tables {
     }
 }
 
-pub fn path_rows(refusal: &Refusal) -> Vec<PathRow> {
+pub(crate) fn path_rows(refusal: &Refusal) -> Vec<PathRow> {
     let paths = refusal.paths.as_slice().iter().map(|it| PathRow {
         path: it.path.clone(),
         is_subtree: it.is_subtree,
@@ -148,7 +148,7 @@ pub async fn own_table(control: &Control, reader: &CallerAccess) -> Result<Membe
     Ok(table)
 }
 
-pub async fn from_cli(State(control): State<Control>, request: Parts) -> Result<Json<MemberTable>, Failure> {
+pub(crate) async fn from_cli(State(control): State<Control>, request: Parts) -> Result<Json<MemberTable>, Failure> {
     let reader = control.require_operator(&request, &[], Recording::Off).await?;
     own_table(&control, &reader).await.map(Json)
 }

@@ -21,7 +21,7 @@ use subtle::ConstantTimeEq;
 use super::{Caller, Control, Failure, aside};
 use crate::{forbidden, locked};
 
-pub struct SaslLogins {
+pub(crate) struct SaslLogins {
     /// Locked while a ticket is checked, so that unauthenticated callers occupy at most one thread.
     kerberos: Option<Arc<tokio::sync::Mutex<Kerberos>>>,
     failure_log: Mutex<Throttle>,
@@ -35,7 +35,7 @@ struct Kerberos {
 
 impl SaslLogins {
     /// Errors: the keytab cannot be used.
-    pub fn open(config: &Config) -> Result<SaslLogins, String> {
+    pub(crate) fn open(config: &Config) -> Result<SaslLogins, String> {
         let keytab = config.auth.login.as_ref().and_then(|login| login.mechanism.keytab());
         let kerberos = keytab.map(Acceptor::open_for_http).transpose()?.map(|acceptor| Kerberos {
             principals: Principals { default_realm: acceptor.default_realm.clone(), ..config.auth.principals.clone() },
@@ -76,7 +76,7 @@ impl KerberosUser {
 }
 
 /// Checks a request's ticket. Only routes that use an identity look at the result.
-pub async fn negotiate(State(control): State<Control>, request: Request, next: Next) -> Response {
+pub(crate) async fn negotiate(State(control): State<Control>, request: Request, next: Next) -> Response {
     let (mut head, body) = request.into_parts();
     let authorization =
         head.headers.get(header::AUTHORIZATION).map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());

@@ -30,7 +30,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 const CALLER_WAIT: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
-pub struct Scanner {
+pub(crate) struct Scanner {
     /// Locked during a scan.
     last: tokio::sync::Mutex<Option<LastScan>>,
     /// The znodes that were closest to each limit in the last scan. `None` until the first scan has finished.
@@ -80,7 +80,7 @@ pub struct LimitUsages {
 
 impl Scanner {
     /// Runs as long as the server.
-    pub async fn run(self: Arc<Self>, machines: Machines) {
+    pub(crate) async fn run(self: Arc<Self>, machines: Machines) {
         loop {
             let is_first = locked(&self.extremes).is_none();
             sleep(if is_first { Duration::from_secs(1) } else { CHECK_EVERY }).await;

@@ -48,8 +48,7 @@ mod peers;
 mod skip;
 mod start;
 
-pub use clients::accept::{Admission, NoLimits, Refusal, TlsMode};
-pub use clients::keyring::Keyring;
+pub use clients::accept::Refusal;
 pub use disk::epochs::{read as read_epochs, write as write_epoch};
 pub use disk::files::{DataDirs, Lock, LockError};
 pub use disk::identity::{IdentityError, Label};
@@ -62,7 +61,7 @@ pub use executor::mailbox::{Inbox, Outbox, mailbox};
 pub use executor::placement::Place;
 pub use executor::wake::Wake;
 pub use peers::PeerListen;
-pub use ringkeeper_sys::durable::{create_durably, sync_directory};
+pub use ringkeeper_sys::durable::create_durably;
 pub use start::configure::run_server;
 pub use start::descriptors::make_room;
 pub use start::directories::{DataError, check_directories};

@@ -16,7 +16,7 @@ use crate::failure::{Failure, violation};
 const UNKNOWN_BYTES: u64 = 2048;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Capacity {
+pub(crate) struct Capacity {
     /// The lowest and the highest limit of a member, in bytes.
     pub lowest: u64,
     pub highest: u64,
@@ -29,7 +29,7 @@ impl Capacity {
     ///
     /// `actual` must be a BadArguments error, or a multi whose first difference is that error. Also, the write must add
     /// bytes, and the upper bound of the weight after it must exceed the lowest limit.
-    pub fn may_refuse(&self, model: &Model, expected: &Txn<'_>, actual: &Txn<'_>) -> bool {
+    pub(crate) fn may_refuse(&self, model: &Model, expected: &Txn<'_>, actual: &Txn<'_>) -> bool {
         let is_refusal = match (expected, actual) {
             (Txn::Multi(expected), Txn::Multi(actual)) if expected.len() == actual.len() => {
                 let first = expected.iter().zip(actual).position(|(expected, actual)| expected != actual);
@@ -79,13 +79,13 @@ impl Capacity {
     }
 
     /// A lower bound of the tree's weight.
-    pub fn weight(&self, model: &Model) -> u64 {
+    pub(crate) fn weight(&self, model: &Model) -> u64 {
         model.tree_at(i64::MAX).map(|(path, node)| self.znode_bytes_min(path, node.data.as_deref())).sum()
     }
 
     /// Fails if `txn` has made the tree grow to a weight above the highest limit. The model has already applied `txn`,
     /// and `before` is the [`Capacity::weight`] from before that.
-    pub fn check_growth(&self, model: &Model, txn: &Txn<'_>, before: u64) -> Result<(), Failure> {
+    pub(crate) fn check_growth(&self, model: &Model, txn: &Txn<'_>, before: u64) -> Result<(), Failure> {
         // A deletion may free more than the model knows of, and a new list of members is never refused.
         let only_adds = |op: &Txn<'_>| match op {
             Txn::Create { .. } | Txn::Check { .. } => true,

@@ -35,7 +35,7 @@ struct OpenSnapshot {
 
 /// A segment that is being prepared.
 #[derive(Debug, Clone)]
-pub struct Preparing {
+pub(crate) struct Preparing {
     pub segment: SegmentId,
     pub bytes: u64,
     /// An old segment whose file is reused.
@@ -43,7 +43,7 @@ pub struct Preparing {
 }
 
 #[derive(Default, Clone)]
-pub struct Disk {
+pub(crate) struct Disk {
     /// The contents of the journal's files, by segment id.
     segments: BTreeMap<u64, Vec<u8>>,
     /// The contents of the finished snapshots, by zxid.
@@ -73,7 +73,7 @@ enum Unlinked {
 
 /// A flipped bit. Applying it again with `Disk::toggle_bit` repairs it.
 #[derive(Clone, Copy, Debug)]
-pub enum BitFlip {
+pub(crate) enum BitFlip {
     Segment { segment: u64, offset: usize, mask: u8 },
     Snapshot { zxid: i64, offset: usize, mask: u8 },
 }
@@ -149,40 +149,40 @@ impl Disk {
         (self.segments, self.last_batch) = (old.segments, None);
     }
 
-    pub fn segment_ids(&self) -> Vec<SegmentId> {
+    pub(crate) fn segment_ids(&self) -> Vec<SegmentId> {
         self.segments.keys().map(|id| SegmentId(*id)).collect()
     }
 
     /// The zxids of all snapshots, newest first.
-    pub fn snapshot_zxids(&self) -> Vec<Zxid> {
+    pub(crate) fn snapshot_zxids(&self) -> Vec<Zxid> {
         self.snapshots.keys().rev().map(|zxid| Zxid(*zxid)).collect()
     }
 
     /// False if the replica had deleted this snapshot, and a power failure has brought it back.
-    pub fn is_kept(&self, zxid: Zxid) -> bool {
+    pub(crate) fn is_kept(&self, zxid: Zxid) -> bool {
         !self.reappeared.contains(&zxid.0)
     }
 
-    pub fn segment(&self, id: SegmentId) -> Option<&Vec<u8>> {
+    pub(crate) fn segment(&self, id: SegmentId) -> Option<&Vec<u8>> {
         self.segments.get(&id.0)
     }
 
     /// The headers of all snapshots that have a readable one.
-    pub fn snapshot_headers(&self) -> impl Iterator<Item = SnapshotHead> + '_ {
+    pub(crate) fn snapshot_headers(&self) -> impl Iterator<Item = SnapshotHead> + '_ {
         self.snapshots.values().filter_map(|bytes| read_head(&bytes[..]).ok())
     }
 
-    pub fn snapshot(&self, zxid: Zxid) -> Option<&Rc<[u8]>> {
+    pub(crate) fn snapshot(&self, zxid: Zxid) -> Option<&Rc<[u8]>> {
         self.snapshots.get(&zxid.0)
     }
 
     /// Whether this snapshot is undamaged when it is read again.
-    pub fn is_intact(&self, zxid: Zxid) -> bool {
+    pub(crate) fn is_intact(&self, zxid: Zxid) -> bool {
         self.snapshots.get(&zxid.0).is_some_and(|bytes| check_named(&bytes[..], zxid).is_ok())
     }
 
     /// Starts writing a batch. Fails if another write is in progress, or the batch is misaligned or out of bounds.
-    pub fn write(&mut self, batch: Batch) -> Result<(), Failure> {
+    pub(crate) fn write(&mut self, batch: Batch) -> Result<(), Failure> {
         if !self.in_flight.is_empty() {
             return Err("a batch was written while another is under way".into());
         }
@@ -190,7 +190,7 @@ impl Disk {
     }
 
     /// As [`Disk::write`], but other batches may be under way: a sabotage may have reported them too early.
-    pub fn enqueue(&mut self, batch: Batch) -> Result<(), Failure> {
+    pub(crate) fn enqueue(&mut self, batch: Batch) -> Result<(), Failure> {
         let Some(file) = self.segments.get_mut(&batch.segment.0) else {
             return Err(format!("a batch for {:?}, which is not there", batch.segment).into());
         };
@@ -206,7 +206,7 @@ impl Disk {
     }
 
     /// Completes the present write. Returns the batch's last zxid.
-    pub fn complete_write(&mut self) -> Option<Zxid> {
+    pub(crate) fn complete_write(&mut self) -> Option<Zxid> {
         let batch = self.in_flight.pop_front()?;
         self.store_sectors(&batch, |_| true);
         self.last_batch = Some((batch.segment.0, batch.offset));
@@ -215,7 +215,7 @@ impl Disk {
 
     /// Like [`Disk::complete_write`], for a disk that ignores syncs. The batch stays in a cache that a power failure
     /// may lose.
-    pub fn complete_write_in_cache(&mut self) -> Option<Zxid> {
+    pub(crate) fn complete_write_in_cache(&mut self) -> Option<Zxid> {
         let batch = self.in_flight.pop_front()?;
         let through = batch.through;
         self.last_batch = Some((batch.segment.0, batch.offset));
@@ -244,24 +244,24 @@ impl Disk {
     }
 
     /// The zxid of the snapshot being written.
-    pub fn open_snapshot_zxid(&self) -> Option<Zxid> {
+    pub(crate) fn open_snapshot_zxid(&self) -> Option<Zxid> {
         self.open_snapshot.as_ref().map(|open_snapshot| open_snapshot.zxid)
     }
 
     /// Whether a power failure could leave the snapshot that is being written under its final name.
-    pub fn is_renaming_snapshot(&self) -> bool {
+    pub(crate) fn is_renaming_snapshot(&self) -> bool {
         self.open_snapshot.as_ref().is_some_and(|open_snapshot| open_snapshot.closing)
     }
 
     /// The first journal segment named in the header of the snapshot that is being written, or 0 if there is none.
-    pub fn open_snapshot_first_segment(&self) -> u64 {
+    pub(crate) fn open_snapshot_first_segment(&self) -> u64 {
         let head = self.open_snapshot.as_ref().and_then(|open_snapshot| read_head(&open_snapshot.bytes[..]).ok());
         head.map_or(0, |head| head.floor.0)
     }
 
     /// Prepares a segment. A power failure during an earlier preparation may have left a file with this name. It is
     /// replaced.
-    pub fn prepare(&mut self, preparing: Preparing) -> Result<(), Failure> {
+    pub(crate) fn prepare(&mut self, preparing: Preparing) -> Result<(), Failure> {
         if self.last_batch.is_some_and(|(segment, _)| segment >= preparing.segment.0) {
             return Err(violation!([33], "{:?} is prepared although it has been written", preparing.segment));
         }
@@ -271,7 +271,7 @@ impl Disk {
     }
 
     /// Completes the preparation of a segment.
-    pub fn prepared(&mut self, segment: SegmentId) {
+    pub(crate) fn prepared(&mut self, segment: SegmentId) {
         if let Some(at) = self.preparing.iter().position(|preparing| preparing.segment == segment) {
             let preparing = self.preparing.remove(at);
             self.create_segment(&preparing);
@@ -279,7 +279,7 @@ impl Disk {
     }
 
     /// Packs closed segments (see [`pack_before`]). Later faults hit the packed files.
-    pub fn pack_closed(&mut self, is_premature: bool) {
+    pub(crate) fn pack_closed(&mut self, is_premature: bool) {
         pack_before(&mut self.segments, self.last_batch.map_or(0, |(segment, _)| segment), is_premature);
     }
 
@@ -292,26 +292,26 @@ impl Disk {
         self.segments.insert(preparing.segment.0, file);
     }
 
-    pub fn delete_segment(&mut self, id: SegmentId) {
+    pub(crate) fn delete_segment(&mut self, id: SegmentId) {
         if let Some(file) = self.segments.remove(&id.0) {
             self.unlinked.push(Unlinked::Segment(id.0, file));
         }
     }
 
-    pub fn delete_snapshot(&mut self, zxid: Zxid) {
+    pub(crate) fn delete_snapshot(&mut self, zxid: Zxid) {
         if let Some(file) = self.snapshots.remove(&zxid.0) {
             self.unlinked.push(Unlinked::Snapshot(zxid.0, file));
         }
     }
 
-    pub fn snapshot_open(&mut self, zxid: Zxid) -> Result<(), Failure> {
+    pub(crate) fn snapshot_open(&mut self, zxid: Zxid) -> Result<(), Failure> {
         match self.open_snapshot.replace(OpenSnapshot { zxid, bytes: Vec::new(), closing: false }) {
             None => Ok(()),
             Some(open) => Err(format!("a snapshot was opened while that of {} is open", open.zxid).into()),
         }
     }
 
-    pub fn snapshot_chunk(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn snapshot_chunk(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let open_snapshot = self
             .open_snapshot
             .as_mut()
@@ -321,7 +321,7 @@ impl Disk {
         Ok(())
     }
 
-    pub fn snapshot_close(&mut self, zxid: Zxid) -> Result<(), Failure> {
+    pub(crate) fn snapshot_close(&mut self, zxid: Zxid) -> Result<(), Failure> {
         let open_snapshot = self
             .open_snapshot
             .as_mut()
@@ -331,12 +331,12 @@ impl Disk {
         Ok(())
     }
 
-    pub fn snapshot_abort(&mut self) {
+    pub(crate) fn snapshot_abort(&mut self) {
         self.open_snapshot = None;
     }
 
     /// Completes the snapshot: it is synced and renamed into place.
-    pub fn snapshot_done(&mut self) -> Option<Zxid> {
+    pub(crate) fn snapshot_done(&mut self) -> Option<Zxid> {
         let open_snapshot = self.open_snapshot.take()?;
         self.reappeared.remove(&open_snapshot.zxid.0);
         self.snapshots.insert(open_snapshot.zxid.0, open_snapshot.bytes.into());
@@ -346,7 +346,7 @@ impl Disk {
     }
 
     /// Replaces each file by a copy that is only in the page cache, as `mv` from another disk does.
-    pub fn copy_without_sync(&mut self) {
+    pub(crate) fn copy_without_sync(&mut self) {
         self.unsynced_copies = (self.segments.keys().copied().collect(), self.snapshots.keys().copied().collect());
         self.are_copies_synced.set(false);
     }
@@ -364,7 +364,7 @@ impl Disk {
     }
 
     /// Simulates a power failure. Returns a text about the operations that were interrupted.
-    pub fn fail_power(&mut self, rng: &mut Rng) -> String {
+    pub(crate) fn fail_power(&mut self, rng: &mut Rng) -> String {
         let mut report = Vec::new();
         self.lose_unsynced_copies();
         // A disk that ignores syncs keeps only a prefix of its cached batches. `flip` tests damage in the middle.
@@ -423,7 +423,7 @@ impl Disk {
     }
 
     /// Damages one stored byte, but not in the last batch, where damage looks like a torn write.
-    pub fn flip(&mut self, rng: &mut Rng) -> Option<BitFlip> {
+    pub(crate) fn flip(&mut self, rng: &mut Rng) -> Option<BitFlip> {
         let mask = 1 << rng.below(8);
         let snapshots: Vec<i64> = self.snapshots.keys().copied().collect();
         if rng.chance(400) && !snapshots.is_empty() {
@@ -444,7 +444,7 @@ impl Disk {
     }
 
     /// Damages one byte of this snapshot.
-    pub fn flip_snapshot(&mut self, zxid: i64, rng: &mut Rng) -> BitFlip {
+    pub(crate) fn flip_snapshot(&mut self, zxid: i64, rng: &mut Rng) -> BitFlip {
         let length = self.snapshots.get(&zxid).map_or(0, |bytes| bytes.len());
         let flip = BitFlip::Snapshot { zxid, offset: rng.index(length), mask: 1 << rng.below(8) };
         self.toggle_bit(flip);
@@ -452,7 +452,7 @@ impl Disk {
     }
 
     /// Deletes everything from a damaged byte on, as if it had never been written.
-    pub fn forget_from(&mut self, flip: BitFlip) {
+    pub(crate) fn forget_from(&mut self, flip: BitFlip) {
         match flip {
             BitFlip::Segment { segment, offset, .. } => {
                 let offset = offset / SECTOR_BYTES * SECTOR_BYTES;
@@ -466,7 +466,7 @@ impl Disk {
     }
 
     /// Inverts the bit.
-    pub fn toggle_bit(&mut self, flip: BitFlip) {
+    pub(crate) fn toggle_bit(&mut self, flip: BitFlip) {
         match flip {
             BitFlip::Segment { segment, offset, mask } => {
                 if let Some(byte) = self.segments.get_mut(&segment).and_then(|file| file.get_mut(offset)) {

@@ -4,7 +4,7 @@ use crate::run::Invariant;
 
 /// A failed check. It deliberately lacks `Display`, so that no caller turns it into text and loses the invariants.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Failure {
+pub(crate) struct Failure {
     pub invariants: Vec<Invariant>,
     pub what: String,
 }
@@ -18,17 +18,17 @@ macro_rules! violation {
 pub(crate) use violation;
 
 impl Failure {
-    pub fn breaks(mut self, invariants: &[u8]) -> Failure {
+    pub(crate) fn breaks(mut self, invariants: &[u8]) -> Failure {
         self.invariants.extend(invariants.iter().copied().map(Invariant));
         self
     }
 
-    pub fn context(self, context: impl std::fmt::Display) -> Failure {
+    pub(crate) fn context(self, context: impl std::fmt::Display) -> Failure {
         Failure { what: format!("{context}: {}", self.what), ..self }
     }
 
     /// The description followed by the invariant numbers, which refer to `invariants.md`.
-    pub fn report(&self) -> String {
+    pub(crate) fn report(&self) -> String {
         let numbers: Vec<String> = self.invariants.iter().map(|it| it.0.to_string()).collect();
         match &numbers[..] {
             [] => self.what.clone(),
@@ -38,7 +38,7 @@ impl Failure {
     }
 
     #[cfg(test)]
-    pub fn is_of(&self, invariants: &[u8]) -> bool {
+    pub(crate) fn is_of(&self, invariants: &[u8]) -> bool {
         self.invariants.iter().map(|it| &it.0).eq(invariants)
     }
 }

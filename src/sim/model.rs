@@ -22,7 +22,7 @@ const TTL_BYTE: u64 = 0xff;
 
 /// One version of one znode, with its children.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Node {
+pub(crate) struct Node {
     pub data: Option<Rc<[u8]>>,
     pub acl: Rc<Vec<Acl>>,
     pub czxid: i64,
@@ -41,11 +41,11 @@ pub struct Node {
 
 impl Node {
     /// The cversion in the transaction that creates a child. A counter that has overflowed never returns to 0.
-    pub fn next_cversion(&self) -> i32 {
+    pub(crate) fn next_cversion(&self) -> i32 {
         if self.cversion < 0 { (self.cversion + 1).min(-2) } else { self.cversion.wrapping_add(1) }
     }
 
-    pub fn stat(&self) -> Stat {
+    pub(crate) fn stat(&self) -> Stat {
         Stat {
             czxid: Zxid(self.czxid),
             mzxid: Zxid(self.mzxid),
@@ -64,17 +64,17 @@ impl Node {
     }
 
     /// The session that owns this ephemeral.
-    pub fn session(&self) -> Option<i64> {
+    pub(crate) fn session(&self) -> Option<i64> {
         let special = self.owner == 0 || self.owner == CONTAINER_OWNER || self.owner as u64 >> 56 == TTL_BYTE;
         (!special).then_some(self.owner)
     }
 
-    pub fn is_container(&self) -> bool {
+    pub(crate) fn is_container(&self) -> bool {
         self.owner == CONTAINER_OWNER
     }
 
     /// The TTL in milliseconds, or `None` if this is not a TTL znode.
-    pub fn ttl(&self) -> Option<i64> {
+    pub(crate) fn ttl(&self) -> Option<i64> {
         // The TTL is in the low 40 bits.
         (self.owner as u64 >> 56 == TTL_BYTE).then_some(self.owner & 0xff_ffff_ffff)
     }
@@ -82,7 +82,7 @@ impl Node {
 
 /// A change that triggers watches. A znode's own event comes before its parent's (parity WA-20..25).
 #[derive(Clone, Debug)]
-pub enum Trigger {
+pub(crate) enum Trigger {
     /// Each variant has the path, and the ACL that decides who may receive the event.
     Created(String, Rc<Vec<Acl>>),
     Deleted(String, Rc<Vec<Acl>>),
@@ -92,7 +92,7 @@ pub enum Trigger {
 
 /// One transaction of the commit order.
 #[derive(Clone, Debug)]
-pub struct CommittedTxn {
+pub(crate) struct CommittedTxn {
     pub header: TxnHeader,
     pub txn: Txn<'static>,
     /// The digest of the tree after the transaction.
@@ -111,7 +111,7 @@ pub(crate) fn comparable_stat(path: &str, stat: Stat) -> Stat {
 type Versions<T> = Vec<(i64, Option<T>)>;
 
 /// All states of the tree and the sessions. A *step* is one committed transaction.
-pub struct Model {
+pub(crate) struct Model {
     nodes: BTreeMap<String, Versions<Rc<Node>>>,
     /// The timeout of each session, in milliseconds.
     sessions: BTreeMap<i64, Versions<i32>>,
@@ -129,7 +129,7 @@ pub struct Model {
 
 impl Model {
     /// The tree of a new server (parity ZN-31, ZN-32).
-    pub fn new() -> Model {
+    pub(crate) fn new() -> Model {
         let mut model = Model {
             nodes: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -164,38 +164,38 @@ impl Model {
     }
 
     /// Sets the list of members in `/zookeeper/config`. Each member writes it there by itself (parity ZN-33).
-    pub fn set_config_znode(&mut self, text: &str, mzxid: i64) {
+    pub(crate) fn set_config_znode(&mut self, text: &str, mzxid: i64) {
         let node = Node::clone(self.node(CONFIG).expect("there from the start"));
         self.put(0, CONFIG, Some(Node { data: Some(Rc::from(text.as_bytes())), version: -1, mzxid, ..node }));
     }
 
     /// The zxid of the last step.
-    pub fn last(&self) -> i64 {
+    pub(crate) fn last(&self) -> i64 {
         self.steps.last().map_or(0, |step| step.header.zxid.0)
     }
 
-    pub fn step_count(&self) -> usize {
+    pub(crate) fn step_count(&self) -> usize {
         self.steps.len()
     }
 
-    pub fn digest(&self) -> i64 {
+    pub(crate) fn digest(&self) -> i64 {
         self.digest
     }
 
     /// The digest of the tree at `zxid`.
-    pub fn digest_at(&self, zxid: i64) -> i64 {
+    pub(crate) fn digest_at(&self, zxid: i64) -> i64 {
         match self.steps[..self.end_at(zxid)].last() {
             Some(step) => step.digest,
             None => FRESH_DIGEST,
         }
     }
 
-    pub fn step(&self, zxid: i64) -> Option<&CommittedTxn> {
+    pub(crate) fn step(&self, zxid: i64) -> Option<&CommittedTxn> {
         self.steps[..self.end_at(zxid)].last().filter(|step| step.header.zxid.0 == zxid)
     }
 
     /// The first step after `zxid`.
-    pub fn step_after(&self, zxid: i64) -> Option<&CommittedTxn> {
+    pub(crate) fn step_after(&self, zxid: i64) -> Option<&CommittedTxn> {
         self.steps.get(self.end_at(zxid))
     }
 
@@ -205,25 +205,25 @@ impl Model {
     }
 
     /// The znode as it was at `zxid`. "" is an alias of "/".
-    pub fn node_at(&self, path: &str, zxid: i64) -> Option<&Rc<Node>> {
+    pub(crate) fn node_at(&self, path: &str, zxid: i64) -> Option<&Rc<Node>> {
         at(self.nodes.get(if path.is_empty() { "/" } else { path })?, zxid)
     }
 
-    pub fn node(&self, path: &str) -> Option<&Rc<Node>> {
+    pub(crate) fn node(&self, path: &str) -> Option<&Rc<Node>> {
         self.node_at(path, i64::MAX)
     }
 
     /// The negotiated timeout, if the session exists at `zxid`.
-    pub fn session_at(&self, session: i64, zxid: i64) -> Option<i32> {
+    pub(crate) fn session_at(&self, session: i64, zxid: i64) -> Option<i32> {
         at(self.sessions.get(&session)?, zxid).copied()
     }
 
-    pub fn session(&self, session: i64) -> Option<i32> {
+    pub(crate) fn session(&self, session: i64) -> Option<i32> {
         self.session_at(session, i64::MAX)
     }
 
     /// Whether the session exists at any zxid from `first` to `last`.
-    pub fn session_lives_within(&self, session: i64, first: i64, last: i64) -> bool {
+    pub(crate) fn session_lives_within(&self, session: i64, first: i64, last: i64) -> bool {
         let begins_within = |versions: &Versions<i32>| {
             versions.iter().any(|(at, timeout)| (first..=last).contains(at) && timeout.is_some())
         };
@@ -231,16 +231,16 @@ impl Model {
     }
 
     /// Whether the session has ever existed.
-    pub fn session_ever_existed(&self, session: i64) -> bool {
+    pub(crate) fn session_ever_existed(&self, session: i64) -> bool {
         self.sessions.contains_key(&session)
     }
 
-    pub fn sessions_at(&self, zxid: i64) -> impl Iterator<Item = (i64, i32)> + '_ {
+    pub(crate) fn sessions_at(&self, zxid: i64) -> impl Iterator<Item = (i64, i32)> + '_ {
         self.sessions.iter().filter_map(move |(id, versions)| Some((*id, *at(versions, zxid)?)))
     }
 
     /// Every znode of the tree at `zxid`, by path.
-    pub fn tree_at(&self, zxid: i64) -> impl Iterator<Item = (&str, &Rc<Node>)> {
+    pub(crate) fn tree_at(&self, zxid: i64) -> impl Iterator<Item = (&str, &Rc<Node>)> {
         self.nodes.iter().filter_map(move |(path, versions)| Some((path.as_str(), at(versions, zxid)?)))
     }
 
@@ -251,12 +251,12 @@ impl Model {
     }
 
     /// Paths of the session's ephemerals at `zxid`, sorted.
-    pub fn ephemerals_at(&self, session: i64, zxid: i64) -> Vec<&str> {
+    pub(crate) fn ephemerals_at(&self, session: i64, zxid: i64) -> Vec<&str> {
         self.tree_at(zxid).filter(|(_, node)| node.session() == Some(session)).map(|(path, _)| path).collect()
     }
 
     /// Applies the next transaction. The error tells why it does not fit.
-    pub fn apply(&mut self, header: TxnHeader, txn: Txn<'static>) -> Result<(), Failure> {
+    pub(crate) fn apply(&mut self, header: TxnHeader, txn: Txn<'static>) -> Result<(), Failure> {
         let zxid = header.zxid.0;
         if !follows(self.last(), zxid) {
             return Err(violation!([21], "zxid {zxid:#x} follows {:#x}", self.last()));
@@ -279,7 +279,7 @@ impl Model {
 
     /// Restores the tree of zxid `backup`, without its ephemerals and with the current list of members. All sessions
     /// end. Fails unless the result has `digest`, the digest of the server's tree.
-    pub fn restore(&mut self, zxid: i64, backup: i64, digest: i64) -> Result<(), Failure> {
+    pub(crate) fn restore(&mut self, zxid: i64, backup: i64, digest: i64) -> Result<(), Failure> {
         let paths: Vec<String> = self.nodes.keys().filter(|path| *path != CONFIG).cloned().collect();
         for path in &paths {
             self.put(zxid, path, self.node_at(path, backup).map(|node| Node::clone(node)));
@@ -303,7 +303,7 @@ impl Model {
     }
 
     /// Applies one operation at `header.zxid` without adding a step. For checking a multi.
-    pub fn apply_one(&mut self, header: &TxnHeader, txn: &Txn<'_>) -> Result<(), Failure> {
+    pub(crate) fn apply_one(&mut self, header: &TxnHeader, txn: &Txn<'_>) -> Result<(), Failure> {
         let zxid = header.zxid.0;
         match txn {
             Txn::Create { kind, path, data, acl, parent_cversion } => {
@@ -466,7 +466,7 @@ impl Model {
     }
 
     /// Compares a machine's tree with this one at `zxid`, node by node and by digest. An error says how they differ.
-    pub fn check_tree(&self, tree: &Tree, zxid: i64) -> Result<(), Failure> {
+    pub(crate) fn check_tree(&self, tree: &Tree, zxid: i64) -> Result<(), Failure> {
         let mut count = 0;
         for (path, expected) in self.tree_at(zxid) {
             count += 1;
@@ -501,7 +501,7 @@ impl Model {
     }
 
     /// Undoes the trial application of a multi after `zxid`. `paths` must include every znode that it may have changed.
-    pub fn rewind(&mut self, zxid: i64, paths: &BTreeSet<String>) {
+    pub(crate) fn rewind(&mut self, zxid: i64, paths: &BTreeSet<String>) {
         for path in paths {
             if let Some(versions) = self.nodes.get_mut(path) {
                 while versions.last().is_some_and(|(at, _)| *at > zxid) {

@@ -6,23 +6,23 @@ use ringkeeper_wire::base::SplitMix64;
 
 /// A stream of pseudo-random numbers. Not for secrets.
 #[derive(Clone, Debug)]
-pub struct Rng {
+pub(crate) struct Rng {
     state: [u64; 4],
 }
 
 impl Rng {
-    pub fn new(seed: u64) -> Rng {
+    pub(crate) fn new(seed: u64) -> Rng {
         let mut rng = SplitMix64(seed);
         Rng { state: std::array::from_fn(|_| rng.next_u64()) }
     }
 
     /// A separate stream for one part of the simulator, so that a change in one part does not affect the others.
     #[must_use]
-    pub fn fork(&mut self) -> Rng {
+    pub(crate) fn fork(&mut self) -> Rng {
         Rng::new(self.next())
     }
 
-    pub fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         let s = &mut self.state;
         let result = s[1].wrapping_mul(5).rotate_left(7).wrapping_mul(9);
         let t = s[1] << 17;
@@ -36,31 +36,31 @@ impl Rng {
     }
 
     /// A number in `0..end`; 0 if `end` is 0.
-    pub fn below(&mut self, end: u64) -> u64 {
+    pub(crate) fn below(&mut self, end: u64) -> u64 {
         // Multiplies and shifts. The bias of this method is too small to matter here.
         ((u128::from(self.next()) * u128::from(end)) >> 64) as u64
     }
 
     /// A number in `low..=high`.
-    pub fn between(&mut self, low: u64, high: u64) -> u64 {
+    pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    pub fn index(&mut self, length: usize) -> usize {
+    pub(crate) fn index(&mut self, length: usize) -> usize {
         self.below(length as u64) as usize
     }
 
     /// True `per_mille` times in a thousand.
-    pub fn chance(&mut self, per_mille: u64) -> bool {
+    pub(crate) fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }
 
-    pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
+    pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         &from[self.index(from.len())]
     }
 
     /// A random index, with a probability in proportion to its weight.
-    pub fn weighted(&mut self, weights: &[u32]) -> usize {
+    pub(crate) fn weighted(&mut self, weights: &[u32]) -> usize {
         let mut roll = self.below(weights.iter().map(|w| u64::from(*w)).sum());
         for (index, weight) in weights.iter().enumerate() {
             match roll.checked_sub(u64::from(*weight)) {
@@ -72,7 +72,7 @@ impl Rng {
     }
 
     /// A latency: mostly near `typical`, sometimes several times as long.
-    pub fn latency(&mut self, typical: u64) -> u64 {
+    pub(crate) fn latency(&mut self, typical: u64) -> u64 {
         let base = typical / 2 + self.below(typical.max(1));
         if self.chance(30) { base + self.below(typical.saturating_mul(20).max(1)) } else { base }
     }

@@ -210,6 +210,7 @@ impl Names {
     }
 
     /// Memory taken, in bytes.
+    #[cfg(test)]
     pub(crate) fn memory(&self) -> usize {
         self.tables.iter().map(|table| size_of_val(table) + table.cells.capacity() * size_of::<Entry>()).sum()
     }

@@ -19,7 +19,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the end of sessions has to wait for, as a member reports it. A release that does not wait reports nothing.
 #[derive(Clone, Copy, Default, Deserialize)]
-pub struct EndWait {
+pub(crate) struct EndWait {
     /// How many of the sessions own ephemeral znodes.
     pub holders: usize,
     ephemerals: u64,
@@ -30,11 +30,11 @@ pub struct EndWait {
 
 impl EndWait {
     /// After this time, the member reports a failure.
-    pub fn limit(&self) -> Duration {
+    pub(crate) fn limit(&self) -> Duration {
         Duration::from_millis(self.ms_max)
     }
 
-    pub fn duration_text(&self) -> String {
+    pub(crate) fn duration_text(&self) -> String {
         format!("about {} s, and at most {} s", self.timeout_ms.div_ceil(1000), self.ms_max.div_ceil(1000))
     }
 }

@@ -65,7 +65,7 @@ impl CommandError {
     /// An error in the words of another process: the body of an HTTP answer, or the output of `check-config`.
     ///
     /// Such a text ends with its code, if it has one. No other text may be searched for a code.
-    pub fn from_server(text: impl Display) -> CommandError {
+    pub(crate) fn from_server(text: impl Display) -> CommandError {
         let text = text.to_string();
         let is_code = |it: &str| it.strip_prefix("RK").is_some_and(|it| it.len() == 4 && it.parse::<u16>().is_ok());
         match text.strip_suffix(']').and_then(|it| it.rsplit_once(" [")) {
@@ -81,7 +81,7 @@ impl CommandError {
         Some(last.after(String::from_iter(errors.iter().map(|it| it.line() + separator))))
     }
 
-    pub fn with_code(self, code: &str) -> CommandError {
+    pub(crate) fn with_code(self, code: &str) -> CommandError {
         CommandError { code: Some(code.into()), ..self }
     }
 
@@ -103,12 +103,12 @@ impl CommandError {
     }
 
     /// Puts `text` in front of the message.
-    pub fn after(self, text: impl Display) -> CommandError {
+    pub(crate) fn after(self, text: impl Display) -> CommandError {
         CommandError { message: self.message.map(|message| format!("{text}{message}")), ..self }
     }
 
     /// Names the znode or the file that the error is about.
-    pub fn about(self, subject: impl Display) -> CommandError {
+    pub(crate) fn about(self, subject: impl Display) -> CommandError {
         self.after(format_args!("{subject}: "))
     }
 
@@ -117,7 +117,7 @@ impl CommandError {
         self
     }
 
-    pub fn next_step(mut self, line: impl Into<String>) -> CommandError {
+    pub(crate) fn next_step(mut self, line: impl Into<String>) -> CommandError {
         self.next_steps.push(line.into());
         self
     }
@@ -130,12 +130,12 @@ impl CommandError {
         self.exit_code
     }
 
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.message.is_none()
     }
 
     /// The message and its hints, without the code.
-    pub fn sentence(&self) -> String {
+    pub(crate) fn sentence(&self) -> String {
         let message = self.message.clone().unwrap_or_else(|| format!("exit code {}", self.exit_code));
         self.hints.iter().fold(message, |text, hint| format!("{text}; {hint}"))
     }

@@ -29,7 +29,7 @@ mod table;
 pub mod tune;
 
 /// Advice that is appended to an error when an admin port does not answer.
-pub const OPEN_ADMIN_PORT: &str = "The admin port is off if the server has admin.enableServer=false. To open it \
+pub(crate) const OPEN_ADMIN_PORT: &str = "The admin port is off if the server has admin.enableServer=false. To open it \
     to the server's own host only, set \
     admin.enableServer=true, admin.serverAddress=127.0.0.1 and a free admin.serverPort, and restart the server";
 

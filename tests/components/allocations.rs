@@ -81,7 +81,7 @@ impl Rig {
         }
         let settings = Settings { samples_requests: true, ..Settings::defaults(SHARD, 1, 2000) };
         let mut shard = Shard::new(settings, tree.replicate(), zxid, now.mono);
-        let mut out = Effects::default();
+        let out = Effects::default();
         let conn = shard.on_accept("127.0.0.1:4000".parse().unwrap(), now);
         let mut rig = Rig { shard, out, now, conn };
         rig.hear(&wire::handshake());

@@ -1,7 +1,6 @@
 //! The facts of a certificate: its subject as Java writes it, its other names, and its validity.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
 use std::net::IpAddr;
 
 use ringkeeper_wire::base::acl_names::ALTERNATIVE_NAME;

@@ -60,7 +60,7 @@ impl PeerKind {
     }
 
     /// The setting that turns client certificates off for this kind of peer.
-    pub fn unasked_by(self) -> &'static str {
+    pub(crate) fn unasked_by(self) -> &'static str {
         match self {
             PeerKind::Clients => "ssl.clientAuth=none",
             PeerKind::Members => "ssl.quorum.clientAuth=none",

@@ -106,7 +106,7 @@ impl LastAccident {
     }
 
     /// The candidates, and then the earlier creations.
-    pub fn runs(&self) -> impl Iterator<Item = &Accident> {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = &Accident> {
         self.accident.iter().chain(&self.choices).chain(&self.creations)
     }
 

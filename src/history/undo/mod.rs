@@ -283,7 +283,7 @@ fn acl_of(znode: &Znode) -> Vec<Acl> {
 }
 
 /// Compares two ACLs in any order. Ignores password hashes if the server has hidden them on either side.
-pub fn is_same_acl(a: &Znode, b: &Znode) -> bool {
+pub(crate) fn is_same_acl(a: &Znode, b: &Znode) -> bool {
     let lacks_hashes = is_redacted(&a.acl) || is_redacted(&b.acl);
     let entries = |it| BTreeSet::from_iter(if lacks_hashes { acl::redact(&acl_of(it)) } else { acl_of(it) });
     a.acl == b.acl || entries(a) == entries(b)

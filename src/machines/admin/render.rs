@@ -13,7 +13,7 @@ use super::{lists, monitor};
 pub(crate) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 /// The answer to a word that is not in the whitelist (parity FL-05).
-pub fn not_whitelisted(word: Word) -> String {
+pub(crate) fn not_whitelisted(word: Word) -> String {
     format!("{} is not executed because it is not in the whitelist.\n", word.name())
 }
 

@@ -42,7 +42,7 @@ pub struct Gathered {
 
 impl Gathered {
     /// The answer for the shard that asked.
-    pub fn into_mail(self, replica: ReplicaReport) -> (ShardId, ToShard) {
+    pub(crate) fn into_mail(self, replica: ReplicaReport) -> (ShardId, ToShard) {
         let report = Arc::new(Report { shards: self.shards, replica });
         (self.to.shard, ToShard::Report { conn: self.to.conn, kind: self.kind, report })
     }
@@ -60,7 +60,7 @@ impl Survey {
     }
 
     /// Stores facts that the server's I/O code has measured, such as disk usage. All later reports contain them.
-    pub fn set_host(&mut self, host: HostFacts) {
+    pub(crate) fn set_host(&mut self, host: HostFacts) {
         self.host = Arc::new(host);
     }
 
@@ -73,7 +73,7 @@ impl Survey {
     }
 
     /// Stores the new trace mask if the survey is for `stmk`.
-    pub fn note_trace_mask(&mut self, kind: SurveyKind) {
+    pub(crate) fn note_trace_mask(&mut self, kind: SurveyKind) {
         if let SurveyKind::TraceMask { set: Some(mask) } = kind {
             self.trace_mask = mask;
         }
@@ -81,7 +81,12 @@ impl Survey {
 
     /// Starts a survey for the connection `to`. Appends the questions for the shards to `mail`. If no shard is needed,
     /// the survey is complete at once and is returned.
-    pub fn on_ask(&mut self, to: Origin, kind: SurveyKind, mail: &mut Vec<(ShardId, ToShard)>) -> Option<Gathered> {
+    pub(crate) fn on_ask(
+        &mut self,
+        to: Origin,
+        kind: SurveyKind,
+        mail: &mut Vec<(ShardId, ToShard)>,
+    ) -> Option<Gathered> {
         self.note_trace_mask(kind);
         if !kind.needs_shards() {
             return Some(Gathered { to, kind, shards: Vec::new() });
@@ -94,7 +99,7 @@ impl Survey {
     }
 
     /// Takes the part of one shard. Returns the survey if this was the last part.
-    pub fn on_surveyed(&mut self, ticket: u64, shard: ShardId, report: ShardReport) -> Option<Gathered> {
+    pub(crate) fn on_surveyed(&mut self, ticket: u64, shard: ShardId, report: ShardReport) -> Option<Gathered> {
         let pending = self.pending.get_mut(&ticket)?;
         pending.parts.insert(shard, report);
         if pending.parts.len() < usize::from(self.shard_count) {

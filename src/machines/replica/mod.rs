@@ -45,10 +45,9 @@ pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
     BackupFacts, BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, NewEnsemble, NoMedia, NoRecovery,
     OldPurge, REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect, StretchNews, StretchOrder,
-    Survivor, check_epochs, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
+    Survivor, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
 };
-pub use ringkeeper_state::journal::JournalProgress;
-use ringkeeper_state::journal::{DiskEffect, DiskNews};
+use ringkeeper_state::journal::{DiskEffect, DiskNews, JournalProgress};
 use ringkeeper_state::mail::metrics::Metrics;
 use ringkeeper_state::mail::{HostFacts, MissingWrites, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
 use ringkeeper_state::room::{Room, RoomNews};

@@ -4,9 +4,8 @@ use ringkeeper_auth::sasl::NameRules;
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_state::words::KeeperFlags;
-use ringkeeper_wire::base::{Id, ShardId, limits};
+use ringkeeper_wire::base::{Allowance, Id, ShardId, limits};
 
-use super::limits::allowance::Allowance;
 use super::limits::throttle::ConnectionThrottle;
 use super::logins::sasl::Login;
 use super::{FailedLogins, Pool};

@@ -35,7 +35,7 @@ use crate::executor::mailbox::Route;
 use crate::peers::Rebound;
 
 /// The limits for connections: of the whole server, and of one address.
-pub trait Admission: Send + Sync {
+pub(crate) trait Admission: Send + Sync {
     /// Counts a connection from `peer`, unless a limit forbids it. For each `Ok`, `release` must be called once.
     fn admit(&self, peer: IpAddr) -> Result<(), Refusal>;
     fn release(&self, peer: IpAddr);
@@ -46,8 +46,10 @@ pub trait Admission: Send + Sync {
 pub struct Refusal(pub String);
 
 /// No limits for connections.
-pub struct NoLimits;
+#[cfg(test)]
+pub(crate) struct NoLimits;
 
+#[cfg(test)]
 impl Admission for NoLimits {
     fn admit(&self, _peer: IpAddr) -> Result<(), Refusal> {
         Ok(())
@@ -85,7 +87,7 @@ impl Admission for ConnectionLimits {
 
 /// The protocol of clients at a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TlsMode {
+pub(crate) enum TlsMode {
     Plain,
     Tls,
     /// Plain or TLS: the first byte tells which (parity TL-06).

@@ -16,7 +16,7 @@ use ringkeeper_sys::clock;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct Keyring {
+pub(crate) struct Keyring {
     context: Mutex<Arc<Context>>,
     /// The files' metadata, taken just before they were first read.
     known_stamps: Vec<FileStamp>,
@@ -32,19 +32,19 @@ type FileStamp = Option<(u64, u64, i64, i64)>;
 
 impl Keyring {
     /// Opens the stores. Errors: which setting or file is wrong, and what to do.
-    pub fn open(settings: &Settings) -> Result<Keyring, String> {
+    pub(crate) fn open(settings: &Settings) -> Result<Keyring, String> {
         let known_stamps = stamps(&Context::files(settings));
         let context = Mutex::new(Arc::new(open(settings)?));
         Ok(Keyring { context, known_stamps, is_stale: false.into(), needs_test_handshake: true.into() })
     }
 
     /// The TLS context for a handshake that begins now.
-    pub fn context(&self) -> Arc<Context> {
+    pub(crate) fn context(&self) -> Arc<Context> {
         self.context.lock().expect("no holder panics").clone()
     }
 
     /// The earliest expiry in this server's certificate chain, in seconds since 1970.
-    pub fn expires(&self) -> i64 {
+    pub(crate) fn expires(&self) -> i64 {
         self.context().first_expiry().0
     }
 
@@ -61,7 +61,7 @@ impl Keyring {
     }
 
     /// Starts the thread that reloads changed files. It exits when the keyring is dropped.
-    pub fn watch(self: &Arc<Keyring>, settings: Settings) -> io::Result<()> {
+    pub(crate) fn watch(self: &Arc<Keyring>, settings: Settings) -> io::Result<()> {
         let keyring = Arc::downgrade(self);
         let files = Context::files(&settings);
         let mut known_stamps = self.known_stamps.clone();

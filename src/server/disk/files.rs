@@ -188,7 +188,7 @@ impl DataDirs {
     }
 
     /// Replaces the content of `bytes` by at most `length` bytes of the segment, from `offset` on.
-    pub fn read_segment_at(
+    pub(crate) fn read_segment_at(
         &self,
         segment: SegmentId,
         offset: u64,

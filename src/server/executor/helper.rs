@@ -38,12 +38,12 @@ impl<Request: Send + 'static, Reply: Send + 'static> Helper<Request, Reply> {
         let _ = self.requests.send(request);
     }
 
-    pub fn has_news(&self) -> bool {
+    pub(crate) fn has_news(&self) -> bool {
         self.replies.has_pending()
     }
 
     /// All news, oldest first.
-    pub fn take_news(&self) -> Vec<Reply> {
+    pub(crate) fn take_news(&self) -> Vec<Reply> {
         let mut news = Vec::new();
         self.replies.take(&mut news);
         news

@@ -135,7 +135,7 @@ impl<T> Outbox<T> {
     }
 
     /// How many messages wait at the sender for space.
-    pub fn backlog(&self) -> usize {
+    pub(crate) fn backlog(&self) -> usize {
         self.batch.len()
     }
 
@@ -233,12 +233,12 @@ impl<T> Inbox<T> {
 }
 
 /// For how many batches the receiver was woken since the last call, and the sum of their waits.
-pub fn take_waits<T>(inbox: &mut Inbox<T>) -> (u64, Duration) {
+pub(crate) fn take_waits<T>(inbox: &mut Inbox<T>) -> (u64, Duration) {
     std::mem::take(&mut inbox.waits)
 }
 
 /// How messages reach another state machine.
-pub enum Route<T> {
+pub(crate) enum Route<T> {
     /// The receiver is on this executor.
     Local,
     Remote(Outbox<T>),
@@ -246,7 +246,7 @@ pub enum Route<T> {
 
 impl<T> Route<T> {
     /// Whether all mail has been delivered. If not, tries once more.
-    pub fn has_room(&mut self) -> bool {
+    pub(crate) fn has_room(&mut self) -> bool {
         match self {
             Route::Local => true,
             Route::Remote(outbox) => {

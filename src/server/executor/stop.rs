@@ -35,7 +35,7 @@ pub enum Phase {
 
 /// Why the server cannot go on.
 #[derive(Clone, Debug)]
-pub enum HaltReason {
+pub(crate) enum HaltReason {
     Failure(String),
     DataLost(String),
 }
@@ -95,7 +95,7 @@ impl Stop {
     }
 
     /// Like [`Stop::halt`], when files have vanished. That is a root cause, so it replaces any earlier reason.
-    pub fn halt_for_lost_data(&self, halt_reason: String) {
+    pub(crate) fn halt_for_lost_data(&self, halt_reason: String) {
         *self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(HaltReason::DataLost(halt_reason.clone()));
         self.halt(halt_reason);
@@ -105,7 +105,7 @@ impl Stop {
         self.halt_reason().map(|(HaltReason::Failure(why) | HaltReason::DataLost(why))| why)
     }
 
-    pub fn halt_reason(&self) -> Option<HaltReason> {
+    pub(crate) fn halt_reason(&self) -> Option<HaltReason> {
         self.halt_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -132,7 +132,7 @@ impl Stop {
     }
 
     /// Silences the bell until the next ring.
-    pub fn clear_bell(&self) {
+    pub(crate) fn clear_bell(&self) {
         self.bell.clear();
     }
 }

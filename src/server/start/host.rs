@@ -119,14 +119,14 @@ impl Host {
     }
 
     /// Sets the port that the kernel has chosen, if the configured one is 0.
-    pub fn set_port(&mut self, tls_mode: TlsMode, port: u16) {
+    pub(crate) fn set_port(&mut self, tls_mode: TlsMode, port: u16) {
         let name = if tls_mode == TlsMode::Tls { "secureClientPort" } else { "clientPort" };
         let line = self.configuration.iter_mut().find(|(key, _)| *key == name);
         line.expect("conf has it").1 = port.to_string();
     }
 
     /// Adds the executors' engine and runtime to `envi`, after Apache's lines.
-    pub fn set_ways(&mut self, backend: &IoBackend) {
+    pub(crate) fn set_ways(&mut self, backend: &IoBackend) {
         self.environment.extend(
             [("ringkeeper.engine", backend.engine), ("ringkeeper.host", backend.host)]
                 .map(|(key, value)| (key, value.to_owned())),

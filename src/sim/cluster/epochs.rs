@@ -15,7 +15,7 @@ use crate::rng::Rng;
 
 /// The contents of the files. An epoch is `None` if its file is missing, and -1 if the file is empty.
 #[derive(Clone, Default, Debug)]
-pub struct EpochFiles {
+pub(crate) struct EpochFiles {
     pub accepted: Option<i64>,
     pub current: Option<i64>,
     /// The highest epoch in the headers of the member's snapshots. It overrides a lower currentEpoch file.
@@ -50,16 +50,16 @@ enum Write {
 }
 
 impl EpochFiles {
-    pub fn write(&mut self, file: EpochFile, epoch: i64) {
+    pub(crate) fn write(&mut self, file: EpochFile, epoch: i64) {
         self.under_way.push_back(Write::Epoch(file, epoch));
     }
 
-    pub fn write_lists(&mut self, version: i64, lists: Option<Lists>) {
+    pub(crate) fn write_lists(&mut self, version: i64, lists: Option<Lists>) {
         self.under_way.push_back(Write::Lists(version, lists));
     }
 
     /// Simulates the loss of the data directory. The configuration is stored elsewhere, and survives.
-    pub fn lose(&mut self) {
+    pub(crate) fn lose(&mut self) {
         *self = EpochFiles {
             lists: self.lists.take(),
             list_version: self.list_version,
@@ -69,7 +69,7 @@ impl EpochFiles {
     }
 
     /// Completes the oldest write. Neither epoch ever goes back (invariant 23).
-    pub fn complete_write(&mut self) -> Result<Option<PeerNews<'static>>, Failure> {
+    pub(crate) fn complete_write(&mut self) -> Result<Option<PeerNews<'static>>, Failure> {
         let (file, epoch) = match self.under_way.pop_front() {
             Some(Write::Epoch(file, epoch)) => (file, epoch),
             Some(Write::Lists(version, lists)) => {
@@ -86,7 +86,7 @@ impl EpochFiles {
         }
     }
 
-    pub fn get(&self, file: EpochFile) -> Option<i64> {
+    pub(crate) fn get(&self, file: EpochFile) -> Option<i64> {
         match file {
             EpochFile::Accepted => self.accepted,
             EpochFile::Current => self.current,
@@ -94,7 +94,7 @@ impl EpochFiles {
     }
 
     /// The epoch that a boot would find to be current.
-    pub fn in_force(&self) -> Option<i64> {
+    pub(crate) fn in_force(&self) -> Option<i64> {
         self.current.filter(|current| *current >= 0).map(|current| current.max(self.snapshot_epoch))
     }
 
@@ -109,7 +109,7 @@ impl EpochFiles {
     }
 
     /// Simulates a power failure: the oldest write is there, or not there, or only in its temporary file.
-    pub fn fail_power(&mut self, rng: &mut Rng) {
+    pub(crate) fn fail_power(&mut self, rng: &mut Rng) {
         let Some(write) = self.under_way.pop_front() else { return };
         self.under_way.clear();
         match (rng.below(3), write) {

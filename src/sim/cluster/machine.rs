@@ -20,7 +20,7 @@ use crate::disk::{Disk, Media};
 use crate::failure::Failure;
 
 /// The settings with which a member starts.
-pub struct Start<'a> {
+pub(crate) struct Start<'a> {
     /// How the member votes if its disk is empty.
     pub empty_disk: EmptyDisk,
     pub settings: replica::Settings,
@@ -29,7 +29,7 @@ pub struct Start<'a> {
     pub epochs: &'a EpochFiles,
 }
 
-pub struct Booted<M> {
+pub(crate) struct Booted<M> {
     pub machine: M,
     /// The first I/O requests, which the caller must carry out.
     pub effects: Effects,
@@ -39,7 +39,7 @@ pub struct Booted<M> {
     pub report: String,
 }
 
-pub trait Machine: Sized {
+pub(crate) trait Machine: Sized {
     /// Whether its packets to other members follow ZooKeeper's protocol, so that they can be checked.
     const IS_REAL_REPLICA: bool;
 

@@ -83,7 +83,7 @@ mod writers;
 
 use plan::Plan;
 use ringkeeper_machines::replica::Replica;
-pub use world::Cluster;
+pub(crate) use world::Cluster;
 
 pub use super::run::Options;
 use super::run::{Violation, run_traced};

@@ -24,7 +24,7 @@ use crate::rng::Rng;
 const DISK_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Clone, Debug, Default)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// Whether each member votes, by index.
     pub votes: Vec<bool>,
     pub shard_count: u16,
@@ -204,7 +204,7 @@ fn draw_votes(rng: &mut Rng) -> Vec<bool> {
 }
 
 impl Plan {
-    pub fn draw(rng: &mut Rng) -> Plan {
+    pub(crate) fn draw(rng: &mut Rng) -> Plan {
         let plan = Plan::draw_short_ticks(rng);
         // Some runs use ZooKeeper's usual timeouts. These are so long that ringkeeper's own failure detection acts
         // first.
@@ -359,7 +359,7 @@ impl Plan {
     }
 
     /// A plan for a standalone server, with more faults in less time.
-    pub fn draw_standalone(rng: &mut Rng) -> Plan {
+    pub(crate) fn draw_standalone(rng: &mut Rng) -> Plan {
         let plan = Plan::draw(rng);
         Plan {
             votes: vec![true],
@@ -386,7 +386,7 @@ impl Plan {
         }
     }
 
-    pub fn is_standalone(&self) -> bool {
+    pub(crate) fn is_standalone(&self) -> bool {
         self.votes.len() == 1
     }
 
@@ -412,11 +412,11 @@ impl Plan {
     }
 
     /// Whether observers learn from followers.
-    pub fn has_observer_masters(&self) -> bool {
+    pub(crate) fn has_observer_masters(&self) -> bool {
         self.observer_masters && (self.votes.contains(&false) || self.reconfigs)
     }
 
-    pub fn quorum_rule(&self) -> QuorumRule {
+    pub(crate) fn quorum_rule(&self) -> QuorumRule {
         if !self.has_groups {
             return QuorumRule::from(self.voters().fold(0u64, |all, member| all | 1 << member));
         }
@@ -427,28 +427,28 @@ impl Plan {
 
     /// How long a connected member takes to report its active sessions to the leader, in microseconds. An observer's
     /// report may pass through a follower.
-    pub fn touch_delay_us(&self) -> u64 {
+    pub(crate) fn touch_delay_us(&self) -> u64 {
         let ways = if self.observer_masters { 2 } else { 1 };
         ways * (self.tick_ms as u64 * 1000 + 100_000)
     }
 
     /// The time allowed for a connected majority to elect a leader and synchronize (invariant 39), in microseconds. It
     /// covers detecting the failure, one failed attempt, and one successful attempt.
-    pub fn election_us(&self) -> u64 {
+    pub(crate) fn election_us(&self) -> u64 {
         let ticks = u64::from(2 * self.init_limit + 2 * self.sync_limit);
         ticks * self.tick_ms as u64 * 1000 + 10_000_000
     }
 
     /// Like [`Plan::election_us`], if the leader is known to be gone. It covers several waits of 200 ms for votes, half
     /// a second of failed connection attempts, and writing the epoch files.
-    pub fn fail_over_us(&self) -> u64 {
+    pub(crate) fn fail_over_us(&self) -> u64 {
         3_000_000 + 20 * (self.epoch_file_us + 10 * self.disk_delay_us + 10 * self.peer_delay_us)
     }
 
     /// Whether a client with this session timeout must stay connected through a handover or zxid rollover. No lease is
     /// renewed during such a change, so the lease must outlast it. A timeout of 0 means that the handshake has not been
     /// answered yet.
-    pub fn outlasts_a_new_epoch(&self, timeout_ms: i32) -> bool {
+    pub(crate) fn outlasts_a_new_epoch(&self, timeout_ms: i32) -> bool {
         // The lease may be 150 ms old at the start. The change then writes four epoch files, and waits for disks and
         // messages.
         let takes_us = 150_000 + 4 * self.epoch_file_us + 50 * (self.disk_delay_us + self.peer_delay_us);
@@ -459,24 +459,24 @@ impl Plan {
 
     /// The members' memory limits for the tree. `None` in runs with a low `record_bytes_max`, because the model could
     /// not predict which of the two limits rejects a write first.
-    pub fn capacity(&self) -> Option<Capacity> {
+    pub(crate) fn capacity(&self) -> Option<Capacity> {
         let lowest = self.tree_bytes_max.filter(|_| self.record_bytes_max > 1 << 20)?;
         let highest = if self.is_standalone() { lowest } else { lowest + lowest / 2 };
         // The replica and each shard have their own index of the tree.
         Some(Capacity { lowest, highest, indexes: 1 + u64::from(self.shard_count) })
     }
 
-    pub fn tree_limit(&self, member: usize) -> TreeLimit {
+    pub(crate) fn tree_limit(&self, member: usize) -> TreeLimit {
         let Some(Capacity { lowest, highest, .. }) = self.capacity() else { return TreeLimit::NONE };
         TreeLimit { bytes: if member.is_multiple_of(2) { lowest } else { highest }, ..TreeLimit::NONE }
     }
 
     /// The top byte of the session ids that the member issues.
-    pub fn session_byte(&self, member: usize) -> u8 {
+    pub(crate) fn session_byte(&self, member: usize) -> u8 {
         if self.shares_byte { 1 } else { member as u8 + 1 }
     }
 
-    pub fn replica_settings(&self, member: usize) -> replica::Settings {
+    pub(crate) fn replica_settings(&self, member: usize) -> replica::Settings {
         let standalone = replica::Settings::defaults(self.tick_ms as u64, self.shard_count);
         let settings = match self.ensemble_settings(member) {
             Some(ensemble) => standalone.in_ensemble(ensemble),
@@ -506,7 +506,7 @@ impl Plan {
     }
 
     /// The members of the ensemble; `None` for a standalone server.
-    pub fn view(&self) -> Option<View> {
+    pub(crate) fn view(&self) -> Option<View> {
         if self.is_standalone() {
             return None;
         }
@@ -567,7 +567,7 @@ impl Plan {
         })
     }
 
-    pub fn shard_settings(&self, shard: u16) -> shard::Settings {
+    pub(crate) fn shard_settings(&self, shard: u16) -> shard::Settings {
         let mut settings = shard::Settings::defaults(ShardId(shard), self.shard_count, self.tick_ms);
         settings.serves_from_start = self.is_standalone();
         settings.words = ringkeeper_machines::admin::Whitelist::parse(Some("*"), false);

@@ -4,7 +4,7 @@
 //! groups. A set of members is a `u64` with one bit per member.
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct QuorumRule {
+pub(crate) struct QuorumRule {
     /// The voters of each group; a single group if the ensemble has none.
     groups: Vec<u64>,
 }
@@ -16,22 +16,22 @@ impl From<u64> for QuorumRule {
 }
 
 impl QuorumRule {
-    pub fn of_groups(groups: Vec<u64>) -> QuorumRule {
+    pub(crate) fn of_groups(groups: Vec<u64>) -> QuorumRule {
         QuorumRule { groups }
     }
 
-    pub fn voters(&self) -> u64 {
+    pub(crate) fn voters(&self) -> u64 {
         self.groups.iter().fold(0, |all, group| all | group)
     }
 
-    pub fn is_quorum(&self, members: u64) -> bool {
+    pub(crate) fn is_quorum(&self, members: u64) -> bool {
         let is_majority = |part: usize, whole: usize| 2 * part > whole;
         let agree = |group: &&u64| is_majority((members & **group).count_ones() as usize, group.count_ones() as usize);
         is_majority(self.groups.iter().filter(agree).count(), self.groups.len())
     }
 
     /// Whether the other voters are a quorum without these members.
-    pub fn can_spare(&self, members: u64) -> bool {
+    pub(crate) fn can_spare(&self, members: u64) -> bool {
         self.is_quorum(self.voters() & !members)
     }
 }

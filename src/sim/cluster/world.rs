@@ -195,7 +195,7 @@ pub(super) struct Connection {
     pub tls: Option<Box<TlsModel>>,
 }
 
-pub struct Cluster<M: Machine> {
+pub(crate) struct Cluster<M: Machine> {
     pub(super) options: Options,
     /// The settings and the kinds of faults of this run.
     pub(super) plan: Plan,
@@ -253,7 +253,7 @@ struct Trace {
 const TRACE_LINES: usize = 200;
 
 impl<M: Machine> Cluster<M> {
-    pub fn new(options: Options, draw: impl FnOnce(&mut Rng) -> Plan) -> Cluster<M> {
+    pub(crate) fn new(options: Options, draw: impl FnOnce(&mut Rng) -> Plan) -> Cluster<M> {
         let mut root = Rng::new(options.seed);
         let plan = draw(&mut root.fork());
         let (mut client_rng, net_rng, disk_rng, rng, peer_rng, mut clock_rng) =
@@ -312,7 +312,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Injects the faults, then heals and checks liveness. `test` names the test that can repeat the run.
-    pub fn run(self, test: &'static str) -> Result<Summary, Violation> {
+    pub(crate) fn run(self, test: &'static str) -> Result<Summary, Violation> {
         self.run_steps(test, Self::simulate)
     }
 

@@ -18,7 +18,7 @@ use std::net::IpAddr;
 
 pub use actions::Action;
 pub use enforcer::{AccessMode, Enforcer, Recorded};
-pub use paths::{PATHS_BYTES_MAX, PATHS_MAX, RefusedPath};
+pub use paths::{PATHS_MAX, RefusedPath};
 pub use refusals::{Port, Refusal, RefusalTable};
 use ringkeeper_wire::base::Id;
 pub use rules::{AccessRules, Denial};

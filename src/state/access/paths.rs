@@ -9,7 +9,7 @@ use super::Action;
 
 /// The bounds of one row: the number of its paths, and their total length.
 pub const PATHS_MAX: usize = 64;
-pub const PATHS_BYTES_MAX: usize = 4096;
+pub(crate) const PATHS_BYTES_MAX: usize = 4096;
 /// A longer path is truncated. It is not replaced by an ancestor, which could cover other applications' znodes too.
 const PATH_BYTES_MAX: usize = 256;
 

@@ -321,7 +321,7 @@ impl Default for Sampled {
 
 impl Sampled {
     /// The size of the sample. ZK: AvgMinMaxPercentileCounter's reservoir.
-    pub const SAMPLES_MAX: usize = 4096;
+    pub(crate) const SAMPLES_MAX: usize = 4096;
 
     #[inline]
     pub fn add(&mut self, value: u64) {

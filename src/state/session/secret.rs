@@ -81,7 +81,7 @@ impl Secret {
     }
 
     /// The secret in the form of `ringkeeper.sessionSecret`.
-    pub fn phrase(&self) -> Option<String> {
+    pub(crate) fn phrase(&self) -> Option<String> {
         self.bytes.map(|bytes| BASE64_STANDARD.encode(bytes))
     }
 

@@ -162,14 +162,6 @@ impl SessionTable {
         self.sessions.get(&id).is_some_and(|session| session.deadline.is_some())
     }
 
-    /// Marks a session as closing: it is neither touched nor expired any more.
-    pub fn mark_closing(&mut self, id: SessionId) {
-        if let Some(session) = self.sessions.get_mut(&id) {
-            let deadline = session.deadline.take();
-            self.leave_bucket(id, deadline);
-        }
-    }
-
     /// Touches the session at `touched_at` (awake time), with the timeout of its last renewal. The deadline never moves
     /// earlier, because the report of a stalled shard may be older than another member's. `false` if there is no such
     /// session or it is closing.
@@ -472,8 +464,7 @@ mod tests {
         assert_eq!(table.expired(ms(300)), []);
         assert!(table.is_closing(A) && table.contains(A) && !table.is_closing(B));
         assert!(!table.touch(A, ms(310), 250));
-        table.mark_closing(B);
-        assert_eq!(table.expired(ms(10_000)), []);
+        assert_eq!(table.expired(ms(10_000)), [B]);
         assert_eq!(table.iter().collect::<Vec<_>>(), [(A, 250), (B, 250)]);
         table.close(A);
         assert!(!table.contains(A) && !table.is_closing(A) && !table.touch(A, ms(0), 1));

@@ -46,7 +46,7 @@ pub fn permits(list: &[Acl], ids: &[Id], wanted: i32, rules: &AuthRules) -> bool
 /// The list is validated before it is known whether the client may write at all, so this must be cheap for any list.
 ///
 /// ZK: PrepRequestProcessor.fixupACL.
-pub fn normalise(raw: &RawAcl, ids: &[Id], rules: &AuthRules) -> Result<Cow<'static, [Acl]>, ErrorCode> {
+pub(crate) fn normalise(raw: &RawAcl, ids: &[Id], rules: &AuthRules) -> Result<Cow<'static, [Acl]>, ErrorCode> {
     let raw = match raw {
         RawAcl::Open => return Ok(Cow::Borrowed(&OPEN_ACL)),
         RawAcl::List(raw) => raw.as_deref().unwrap_or_default(),

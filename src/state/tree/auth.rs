@@ -91,7 +91,7 @@ pub struct AuthRules {
 impl AuthRules {
     /// Whether an identity of this scheme is authenticated, so that an ACL entry of scheme `auth` stands for it
     /// (parity A-15).
-    pub fn proves(&self, scheme: &str) -> bool {
+    pub(crate) fn proves(&self, scheme: &str) -> bool {
         match scheme {
             "digest" => self.digest_enabled,
             "x509" => self.x509_enabled,
@@ -148,13 +148,13 @@ pub fn sasl_ids(rules: &AuthRules, user: &str) -> Vec<Id> {
 
 /// Whether an ACL entry of scheme `sasl` matches this user. As in ZooKeeper, a user named `super` matches every such
 /// entry (parity A-40).
-pub fn sasl_matches(rules: &AuthRules, user: &str, entry: &str) -> bool {
+pub(crate) fn sasl_matches(rules: &AuthRules, user: &str, entry: &str) -> bool {
     user == entry || user == SUPER || rules.sasl_anybody.as_deref() == Some(entry)
 }
 
 /// Whether `text` may be the id of a `digest` entry: two parts around a colon. Trailing colons are ignored, as by
 /// Java's `split` (parity A-27).
-pub fn is_digest_id(text: &str) -> bool {
+pub(crate) fn is_digest_id(text: &str) -> bool {
     text.trim_end_matches(':').split(':').count() == 2
 }
 

@@ -97,6 +97,7 @@ impl Digests {
     }
 
     /// Memory taken, in bytes.
+    #[cfg(test)]
     pub(super) fn memory(&self) -> usize {
         self.summands.iter().map(|chunk| size_of_val(&**chunk)).sum()
     }

@@ -10,7 +10,7 @@ use super::{digest, quota};
 use crate::names::PathHash;
 
 /// Collects znodes. [`TreeLoader::finish`] links them into a tree.
-pub struct TreeLoader {
+pub(crate) struct TreeLoader {
     tree: Tree,
     /// The hashes of the paths in slots 1, 2, ... The name tables are built from them at the end, when their size is
     /// known.
@@ -40,7 +40,7 @@ enum LoadError {
 
 impl Tree {
     /// An empty loader. Each attempt takes a fresh one, so nothing of a bad snapshot can leak into the next.
-    pub fn loader(rules: TreeRules) -> TreeLoader {
+    pub(crate) fn loader(rules: TreeRules) -> TreeLoader {
         let mut tree = Tree::empty(rules);
         // Slot 0 is kept for the root, which may come at any time.
         let root = tree.slab.allocate();
@@ -57,7 +57,7 @@ impl TreeLoader {
     }
 
     /// Adds a list to the ACL table. The open ACL needs no entry.
-    pub fn acl(&mut self, id: AclId, list: AclList) {
+    pub(crate) fn acl(&mut self, id: AclId, list: AclList) {
         if id != AclId::OPEN {
             self.tree.acls.reserve_id(id);
             self.tree.acls.set(id, Some(InternedAcl { list, ref_count: 0 }));
@@ -66,7 +66,7 @@ impl TreeLoader {
 
     /// Adds a znode. `cversion` is the stored count of creates. Errors such as a duplicate path are reported by
     /// [`TreeLoader::finish`].
-    pub fn node(&mut self, node: Znode, pzxid: Zxid, cversion: i32) {
+    pub(crate) fn node(&mut self, node: Znode, pzxid: Zxid, cversion: i32) {
         let digest = digest::of(&node, pzxid, cversion);
         self.node_with_digest(node, pzxid, cversion, digest);
     }
@@ -93,7 +93,7 @@ impl TreeLoader {
     ///
     /// Fails if the snapshot has no root, a duplicate path, or a znode without a parent. Also fails on a TTL znode
     /// while extended types are off, because it would be deleted as an ephemeral (parity UB-17).
-    pub fn finish(self, additional: usize) -> Result<Tree, String> {
+    pub(crate) fn finish(self, additional: usize) -> Result<Tree, String> {
         self.build(additional).map_err(|error| error.to_string())
     }
 

@@ -58,14 +58,14 @@ pub use ephemerals::EphemeralWalk;
 pub use extremes::{Extreme, ExtremesScan, Quantity, REPLY_OVERHEAD_BYTES};
 pub use info::{AncestorAcls, ZnodeInfo};
 pub use listing::Listing;
-pub use loader::TreeLoader;
+pub(crate) use loader::TreeLoader;
 pub use prefetch::PREFETCHED;
-pub use quota::{Limits, QuotaView, Usage, is_dead_limit_path};
+pub(crate) use quota::is_dead_limit_path;
+pub use quota::{Limits, QuotaView, Usage};
 pub use read_point::{Children, ReadPoint, Seen};
 pub use snapshot::{SnapshotNode, TreeImage};
 pub use store::{Node, Tree};
 pub use weight::{SLOT_BYTES, ZNODE_BYTES};
+pub(crate) use znode::TTL_MAX_MS;
 pub use znode::TreeRules as OwnerRules;
-pub use znode::{
-    AclId, CONTAINER_OWNER, Meta, PATH_BYTES_MAX, TTL_MAX_MS, TreeRules, Znode, ZnodeKind, looks_like_ttl, ttl_owner,
-};
+pub use znode::{AclId, CONTAINER_OWNER, Meta, PATH_BYTES_MAX, TreeRules, Znode, ZnodeKind, looks_like_ttl, ttl_owner};

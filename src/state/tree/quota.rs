@@ -48,7 +48,7 @@ pub struct QuotaView<'a> {
 
 /// Whether this is a limits znode directly below /zookeeper/quota. It would limit no path, so its creation must be
 /// refused (parity Q-16).
-pub fn is_dead_limit_path(path: &str) -> bool {
+pub(crate) fn is_dead_limit_path(path: &str) -> bool {
     path == "/zookeeper/quota/zookeeper_limits"
 }
 
@@ -159,7 +159,7 @@ impl Tree {
     }
 
     /// The quota that `path` falls under; `None` also when its limits cannot be read.
-    pub fn quota_for(&self, path: &str) -> Option<QuotaView<'_>> {
+    pub(crate) fn quota_for(&self, path: &str) -> Option<QuotaView<'_>> {
         self.quota_at(self.deepest_quota(path)?)
     }
 

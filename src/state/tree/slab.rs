@@ -140,6 +140,7 @@ impl Slab {
     }
 
     /// The memory in bytes, including chunks that are shared with other trees.
+    #[cfg(test)]
     pub(super) fn memory(&self) -> usize {
         self.chunks.len() * CHUNK as usize * size_of::<Slot>()
             + self.child_states.len() * CHILD_STATES_PER_CHUNK as usize * size_of::<ChildState>()

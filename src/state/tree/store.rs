@@ -225,7 +225,7 @@ impl Tree {
     }
 
     /// As [`Tree::get`], for the znode that is to get or lose a child.
-    pub fn get_parent(&self, path: &str) -> Option<Node<'_>> {
+    pub(crate) fn get_parent(&self, path: &str) -> Option<Node<'_>> {
         self.slot_of_parent(path.as_bytes()).map(|slot| self.node_at(slot))
     }
 
@@ -253,7 +253,7 @@ impl Tree {
     }
 
     /// A znode's children, the newest first.
-    pub fn child_nodes<'a>(&'a self, node: &Node<'a>) -> impl Iterator<Item = Node<'a>> + use<'a> {
+    pub(crate) fn child_nodes<'a>(&'a self, node: &Node<'a>) -> impl Iterator<Item = Node<'a>> + use<'a> {
         self.slots_from(node.first_child()).map(|slot| Node { tree: self, znode: slot.znode(), slot })
     }
 
@@ -292,7 +292,8 @@ impl Tree {
     }
 
     /// The memory of this tree's index in bytes, including shared chunks but not the znodes.
-    pub fn index_memory(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn index_memory(&self) -> usize {
         self.slab.memory() + self.path_index.memory() + self.digests.memory()
     }
 

@@ -126,7 +126,7 @@ const TTL_BITS: u32 = 40;
 const LEGACY_TTL_MASK: i64 = 0x0fff_ffff_ffff_ffff;
 
 /// The longest TTL, in milliseconds (parity ZN-48).
-pub const TTL_MAX_MS: i64 = (1 << TTL_BITS) - 1;
+pub(crate) const TTL_MAX_MS: i64 = (1 << TTL_BITS) - 1;
 
 /// The stored owner of a TTL node.
 pub fn ttl_owner(ttl_ms: i64) -> i64 {
@@ -165,7 +165,7 @@ impl Znode {
     ///
     /// # Panics
     /// If `content` does not start with `path`, or on a path of 512 MiB or more.
-    pub fn of_content(meta: &Meta, path: &str, no_data: bool, content: &[u8]) -> Znode {
+    pub(crate) fn of_content(meta: &Meta, path: &str, no_data: bool, content: &[u8]) -> Znode {
         assert!(content.starts_with(path.as_bytes()), "another path in front of the data");
         if path.is_empty() {
             return Znode::new(meta, path, (!no_data).then_some(content));
@@ -217,14 +217,14 @@ impl Znode {
 
     /// The same path and data under another `meta`.
     #[must_use]
-    pub fn with_meta(&self, meta: &Meta) -> Znode {
+    pub(crate) fn with_meta(&self, meta: &Meta) -> Znode {
         Znode::build(meta, self.path_len(), self.has_no_data(), [self.content(), &[]])
     }
 
     /// The same path with other data and `meta`.
     #[must_use]
     #[inline(always)]
-    pub fn with_data(&self, meta: &Meta, data: Option<&[u8]>) -> Znode {
+    pub(crate) fn with_data(&self, meta: &Meta, data: Option<&[u8]>) -> Znode {
         Znode::build(meta, self.path_len(), data.is_none(), [self.path_bytes(), data.unwrap_or_default()])
     }
 

@@ -322,7 +322,8 @@ impl WatchTable {
     }
 
     /// The number of pairs (connection, path) in the data table (`wchs`).
-    pub fn data_watch_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn data_watch_count(&self) -> usize {
         self.counts.data as usize
     }
 
@@ -331,7 +332,8 @@ impl WatchTable {
     }
 
     /// Paths with a watch in the data table, in no particular (but repeatable) order.
-    pub fn data_paths(&self) -> impl Iterator<Item = &str> {
+    #[cfg(test)]
+    pub(crate) fn data_paths(&self) -> impl Iterator<Item = &str> {
         self.paths
             .iter()
             .filter(|entry| entry.edges.iter().any(|edge| self.has_live_watch(*edge, DATA_TABLE)))

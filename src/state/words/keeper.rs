@@ -33,7 +33,7 @@ impl KeeperWord {
 
     /// Whether the word changes the server's state. Four-letter words need no login, so `*` in the whitelist does not
     /// allow these.
-    pub fn acts(self) -> bool {
+    pub(crate) fn acts(self) -> bool {
         matches!(self, KeeperWord::Csnp | KeeperWord::Rqld | KeeperWord::Ydld)
     }
 }

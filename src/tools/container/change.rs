@@ -1,7 +1,6 @@
 //! `container check`: the Helm chart runs this before an upgrade, to reject settings with which the new pods would
 //! fail.
 
-use std::cell::RefCell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;

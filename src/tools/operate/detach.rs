@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ringkeeper_config::{Config, Request};
-use ringkeeper_machines::replica::JournalProgress;
 use ringkeeper_server::Label;
+use ringkeeper_state::journal::JournalProgress;
 use ringkeeper_sys::outln;
 
 use super::disk::{Disk, Format};

@@ -6,15 +6,14 @@ use std::path::{Path, PathBuf};
 
 use ringkeeper_convert::files;
 use ringkeeper_machines::replica::{
-    BootError, BootMedia, Epochs, Inventory, JournalProgress, State, rebuild, verify_epochs, verify_journal,
+    BootError, BootMedia, Epochs, Inventory, State, rebuild, verify_epochs, verify_journal,
 };
 use ringkeeper_server::DataDirs;
-use ringkeeper_state::journal::{self, Damage, SegmentId, Walk, packed};
+use ringkeeper_state::journal::{self, Damage, JournalProgress, SegmentId, Walk, packed};
 use ringkeeper_state::snapshot;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_sys::layout;
-use ringkeeper_wire::base::Epoch;
-use ringkeeper_wire::base::{Zxid, saved};
+use ringkeeper_wire::base::{Epoch, Zxid, saved};
 use ringkeeper_wire::codec::txn::{self, Entry};
 use serde::{Deserialize, Serialize};
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// A number of 64 bits, written as `0x1f`. In JSON it is a string, because many readers round numbers above 53 bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub struct Hex(pub i64);
+pub(crate) struct Hex(pub i64);
 
 impl fmt::Display for Hex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -15,15 +15,15 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-pub use owner::ServerFiles;
+pub(crate) use owner::ServerFiles;
 use owner::owner_of;
-pub use unit::unit_properties;
+pub(crate) use unit::unit_properties;
 use unit::{Unit, user_name};
 
 const START_UNIT: &str = "`sudo systemctl start ringkeeper`";
 
 /// Sentences that say how to start a server. `config_or_dir` is its zoo.cfg or its data directory.
-pub fn start_advice(config_or_dir: &Path, data_dir: &Path, log_dir: &Path) -> String {
+pub(crate) fn start_advice(config_or_dir: &Path, data_dir: &Path, log_dir: &Path) -> String {
     if let Some(unit) = Unit::find().filter(|unit| unit.serves(config_or_dir)) {
         let is_foreign = |dir: &&Path| unit.uid != 0 && owner_of(&dir.join(OURS)).is_some_and(|uid| uid != unit.uid);
         let mut foreign = Vec::from_iter([data_dir, log_dir].into_iter().filter(is_foreign).map(quoted));
@@ -51,7 +51,7 @@ fn other_owner(data_dir: &Path) -> Option<u32> {
 /// Makes the systemd unit's user the owner of new secret files, such as private keys. This applies only to files that
 /// root has written into a directory of that user. If that user does not own all files afterwards, returns advice on
 /// how to install them.
-pub fn give_secrets(files: &[PathBuf]) -> Option<String> {
+pub(crate) fn give_secrets(files: &[PathBuf]) -> Option<String> {
     let unit = Unit::find().filter(|unit| unit.uid != 0)?;
     let not_owned = Vec::from_iter(files.iter().filter(|file| !owner::chown_one(file, unit.uid).unwrap_or(false)));
     let (file, user) = (quoted(not_owned.first()?), user_name(unit.uid));
@@ -62,21 +62,21 @@ pub fn give_secrets(files: &[PathBuf]) -> Option<String> {
 }
 
 /// A server that root has started by hand on the data of the package's unit.
-pub struct RootServer<'a>(&'a Config);
+pub(crate) struct RootServer<'a>(&'a Config);
 
 impl<'a> RootServer<'a> {
-    pub fn detect(config: &'a Config) -> Option<RootServer<'a>> {
+    pub(crate) fn detect(config: &'a Config) -> Option<RootServer<'a>> {
         let data_dir = &config.journal.data_dir;
         let owner = other_owner(data_dir)?;
         Unit::find().filter(|unit| unit.uid == owner && unit.serves(data_dir)).map(|_| RootServer(config))
     }
 
-    pub fn warning(&self) -> String {
+    pub(crate) fn warning(&self) -> String {
         format!("this server runs as root on the data of ringkeeper.service; stop it, and run {START_UNIT}")
     }
 
     /// Gives the files that the server has written to the unit's user. Call it after the server has stopped.
-    pub fn give_files_back(&self) -> Result<(), String> {
+    pub(crate) fn give_files_back(&self) -> Result<(), String> {
         let Config { journal, audit, .. } = self.0;
         let directories = [&journal.data_dir, &journal.data_log_dir].map(|dir| dir.join(OURS));
         // Include these only if they are regular files. The unit's user could replace one with a link or a directory,
@@ -99,7 +99,7 @@ fn rewritten_files(config: &Config) -> Vec<PathBuf> {
 }
 
 /// For a server that could not open its data: names a file of another user that it cannot use, and the remedy.
-pub fn ownership_advice(config: &Config) -> Option<String> {
+pub(crate) fn ownership_advice(config: &Config) -> Option<String> {
     let me = geteuid().as_raw();
     let mut directories = vec![config.journal.data_dir.join(OURS), config.journal.data_log_dir.join(OURS)];
     directories.dedup();

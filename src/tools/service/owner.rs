@@ -18,7 +18,7 @@ use rustix::process::geteuid;
 use super::unit::Unit;
 
 /// Files and directories that a command writes for a server.
-pub struct ServerFiles(Vec<PathBuf>);
+pub(crate) struct ServerFiles(Vec<PathBuf>);
 
 impl ServerFiles {
     /// Records the paths that the command is about to write. Call this before writing.
@@ -26,7 +26,7 @@ impl ServerFiles {
     /// The command may also create parents. If `/data` exists and the path is `/data/a/b`, then `/data/a` is recorded
     /// instead, so that it changes owner too. This happens only if the systemd unit's user owns `/data`. Any other
     /// owner may be unrelated to the server.
-    pub fn at(paths: impl IntoIterator<Item = PathBuf>) -> ServerFiles {
+    pub(crate) fn at(paths: impl IntoIterator<Item = PathBuf>) -> ServerFiles {
         let first_missing = |path: PathBuf| {
             let missing = path.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists());
             let is_for_unit = |top: &&Path| {
@@ -39,12 +39,12 @@ impl ServerFiles {
     }
 
     /// The `ringkeeper` subdirectories of `dataDir` and `dataLogDir`.
-    pub fn of_data(data_dir: &Path, log_dir: &Path) -> ServerFiles {
+    pub(crate) fn of_data(data_dir: &Path, log_dir: &Path) -> ServerFiles {
         ServerFiles::at([data_dir.join(OURS), log_dir.join(OURS)])
     }
 
     /// Changes the owners, recursively. Does nothing unless this process runs as root.
-    pub fn give_to_server(&self) -> Result<(), String> {
+    pub(crate) fn give_to_server(&self) -> Result<(), String> {
         for path in self.0.iter().filter(|path| geteuid().is_root() && path.exists()) {
             in_parent(path, chown_tree)
                 .map_err(|error| format!("cannot give {} to the server's user: {error}", path.display()))?;

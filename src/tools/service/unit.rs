@@ -43,7 +43,7 @@ impl Unit {
 }
 
 /// What `systemctl show` says about the unit. Empty unless the unit runs the server of this zoo.cfg.
-pub fn unit_properties(zoo_cfg: &Path) -> BTreeMap<String, String> {
+pub(crate) fn unit_properties(zoo_cfg: &Path) -> BTreeMap<String, String> {
     let unit = Unit::find().filter(|unit| unit.serves(zoo_cfg));
     let shown = unit.and_then(|_| output("systemctl", &["show", "--all", "ringkeeper.service"])).unwrap_or_default();
     shown.lines().filter_map(|line| line.split_once('=')).map(|(key, value)| (key.into(), value.into())).collect()

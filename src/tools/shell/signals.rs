@@ -88,7 +88,7 @@ pub(crate) fn check() -> Outcome {
 }
 
 /// Runs `work`. If a signal terminates the process meanwhile, first prints `unfinished_state`.
-pub fn with_interrupt_message<T>(unfinished_state: &str, work: impl FnOnce() -> T) -> T {
+pub(crate) fn with_interrupt_message<T>(unfinished_state: &str, work: impl FnOnce() -> T) -> T {
     let _signal_guard = SignalGuard::all();
     std::thread::scope(|scope| {
         let (_working, ended) = channel::<()>();

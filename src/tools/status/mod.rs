@@ -12,7 +12,7 @@ pub(crate) mod ask;
 mod backups;
 mod bundle;
 mod observe;
-pub mod sample;
+pub(crate) mod sample;
 mod screen;
 mod verdict;
 

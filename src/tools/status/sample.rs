@@ -22,7 +22,7 @@ use crate::shell::text::sanitize;
 const SCRAPE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct SampleArgs {
+pub(crate) struct SampleArgs {
     /// The admin address of any member, or several separated by commas [default: found from --server, usually port
     /// 8080].
     #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
@@ -36,7 +36,7 @@ pub struct SampleArgs {
     connect: ConnectArgs,
 }
 
-pub struct Sampled {
+pub(crate) struct Sampled {
     /// The id, or the address of a server without one.
     pub name: String,
     /// As in the output of `status`, such as `leader`.
@@ -54,12 +54,12 @@ pub struct Sampled {
 }
 
 /// Escapes the characters with which text from a server could end a line, or control a terminal.
-pub fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     sanitize(text, "").replace('\u{2028}', "\\u{2028}").replace('\u{2029}', "\\u{2029}")
 }
 
 /// Fails if the options are wrong, or if no server answers.
-pub fn sample(args: &SampleArgs, duration: Duration) -> Result<Vec<Sampled>, String> {
+pub(crate) fn sample(args: &SampleArgs, duration: Duration) -> Result<Vec<Sampled>, String> {
     let mut options = Options { chroot: String::new(), ..args.connect.options()? };
     let admins = args.admin.as_deref().map_or(Ok(Vec::new()), AdminAddress::parse_list)?;
     if !args.server_is_named && !admins.is_empty() {

@@ -92,7 +92,7 @@ pub const IDENTITY_BYTES_MAX: usize = 16 * 1024;
 
 /// Log lines of one kind that clients and unknown peers can cause per second. The next line that is logged reports how
 /// many were suppressed.
-pub const LOG_LINES_PER_SECOND: u32 = 10;
+pub(crate) const LOG_LINES_PER_SECOND: u32 = 10;
 
 /// Four-letter words per second that a shard answers immediately, among those that need data from all shards. Further
 /// requests wait for the next tick, and are answered together.
@@ -209,7 +209,7 @@ pub const ZNODES_AT_ONCE: usize = 4096;
 pub const QUOTA_TEXT_BYTES_MAX: usize = 512;
 
 /// Identities of the client of one forwarded request; those beyond are left out, which can only lessen its rights.
-pub const PEER_IDENTITIES_MAX: usize = 256;
+pub(crate) const PEER_IDENTITIES_MAX: usize = 256;
 
 /// Connections to a quorum or election port whose peer has not yet sent its server id. Real members send it at once.
 /// One more connection closes the oldest from the address that has the most.

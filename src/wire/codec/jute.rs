@@ -22,7 +22,7 @@ impl Malformed {
     /// up a zxid. ZooKeeper notices a null string only after it has assigned the zxid.
     pub const NULL_STRING: Malformed = Malformed("null string");
     /// An ACL entry has a scheme but no id. Such a write also uses up a zxid.
-    pub const NULL_ACL_ID: Malformed = Malformed("ACL entry without an id");
+    pub(crate) const NULL_ACL_ID: Malformed = Malformed("ACL entry without an id");
     /// The ACL list of a create in a multi is null. Such a multi is refused without a zxid.
     pub const NULL_ACL: Malformed = Malformed("null ACL in a multi");
 }

@@ -25,7 +25,7 @@ impl From<Malformed> for Lack {
 impl Lack {
     /// The result for the reader of a stream: `None` while bytes are missing, or an error.
     #[inline]
-    pub fn to_be_awaited<T>(self) -> Result<Option<T>, Malformed> {
+    pub(crate) fn to_be_awaited<T>(self) -> Result<Option<T>, Malformed> {
         match self {
             Lack::Bytes(_) => Ok(None),
             Lack::FieldTooLong => Err(TOO_LONG),

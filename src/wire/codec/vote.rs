@@ -94,7 +94,7 @@ fn take_preamble(partial: &mut Partial<'_>) -> Result<Preamble, Lack> {
 }
 
 /// `host:port|host:port`, with IPv6 addresses in brackets.
-pub fn addresses_to_text(addresses: &[PeerAddress]) -> String {
+pub(crate) fn addresses_to_text(addresses: &[PeerAddress]) -> String {
     let mut text = String::new();
     for (number, address) in addresses.iter().enumerate() {
         let separator = if number == 0 { "" } else { "|" };
@@ -104,7 +104,7 @@ pub fn addresses_to_text(addresses: &[PeerAddress]) -> String {
 }
 
 /// Reads the text of [`addresses_to_text`]; `None` if a part of it is not an address.
-pub fn addresses_from_text(text: &str) -> Option<Vec<PeerAddress>> {
+pub(crate) fn addresses_from_text(text: &str) -> Option<Vec<PeerAddress>> {
     // Java's split drops empty parts at the end.
     text.trim_end_matches('|').split('|').map(address_from_text).collect()
 }

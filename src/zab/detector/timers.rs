@@ -7,26 +7,26 @@
 /// The interval between a leader's pings.
 pub const PING_MS: u64 = 50;
 /// Linux sends a lost segment again after at least this time, and doubles the time with each loss.
-pub const RETRANSMIT_MS: u64 = 200;
+pub(crate) const RETRANSMIT_MS: u64 = 200;
 /// Linux sends a lost SYN again after this time.
-pub const SYN_RETRY_MS: u64 = 1_000;
+pub(crate) const SYN_RETRY_MS: u64 = 1_000;
 /// The longest silence of a healthy nearby peer, even if one packet is lost.
-pub const QUIET_MS: u64 = PING_MS + RETRANSMIT_MS;
+pub(crate) const QUIET_MS: u64 = PING_MS + RETRANSMIT_MS;
 
 // A learner and its leader.
 
 /// The most that one tick adds to a peer's silence. Any further time counts as a pause of this server.
 pub const OWN_PAUSE_MS: u64 = 3 * PING_MS;
 /// Late pings raise a learner's timeout for its leader up to this limit.
-pub const LATE_PINGS_TIMEOUT_MS: u64 = 4 * QUIET_MS;
+pub(crate) const LATE_PINGS_TIMEOUT_MS: u64 = 4 * QUIET_MS;
 /// If a silent leader sends something within this time after a learner left it, leaving was a false alarm.
-pub const FALSE_ALARM_WITHIN_MS: u64 = 5_000;
+pub(crate) const FALSE_ALARM_WITHIN_MS: u64 = 5_000;
 /// How long a false alarm keeps the timeout for the leader raised.
-pub const FALSE_ALARM_MEMORY_MS: u64 = 600_000;
+pub(crate) const FALSE_ALARM_MEMORY_MS: u64 = 600_000;
 /// How often a learner that suspects its leader asks the voters about it.
-pub const QUESTION_INTERVAL_MS: u64 = 2 * PING_MS;
+pub(crate) const QUESTION_INTERVAL_MS: u64 = 2 * PING_MS;
 /// How long another voter's suspicion counts. A learner leaves a leader that a quorum suspects (rule S1).
-pub const SUSPICION_VALID_MS: u64 = 3 * QUESTION_INTERVAL_MS;
+pub(crate) const SUSPICION_VALID_MS: u64 = 3 * QUESTION_INTERVAL_MS;
 
 /// The *recovery time*: how long a learner lets TCP resume delivery once the network works again, before it gives up
 /// its link (rules S1 and S3).
@@ -36,7 +36,7 @@ pub fn recovery_ms(distance_ms: u64, round_trip_ms: u64) -> u64 {
 
 /// After an outage this long (four retransmissions), TCP's next attempt is seconds away. The learner then reconnects
 /// without waiting for the recovery time (rule S3).
-pub const LONG_CUT_MS: u64 = (1 + 2 + 4 + 8) * RETRANSMIT_MS;
+pub(crate) const LONG_CUT_MS: u64 = (1 + 2 + 4 + 8) * RETRANSMIT_MS;
 /// How often a learner that has not received UPTODATE asks a silent leader whether it still leads (rule S5).
 pub const PROBE_INTERVAL_MS: u64 = RETRANSMIT_MS;
 
@@ -69,9 +69,9 @@ pub fn no_priority_ms(earlier_failures: u32) -> u64 {
 }
 
 /// Once its quorum has been silent for [`QUIET_MS`], a leader waits this much longer and then steps down (rule S6).
-pub const QUORUM_WAIT_MS: u64 = 4 * QUIET_MS;
+pub(crate) const QUORUM_WAIT_MS: u64 = 4 * QUIET_MS;
 /// A learner that is silent for longer, or leaves a proposal unacknowledged for longer, is not in sync.
-pub const IN_STEP_MS: u64 = 4 * QUIET_MS;
+pub(crate) const IN_STEP_MS: u64 = 4 * QUIET_MS;
 /// How often a leader checks that it can connect to each voter's ports (rule P5).
 pub const PORT_CHECK_INTERVAL_MS: u64 = 10_000;
 /// The timeout of such a check, before the distance is added. Also the interval at which a failed check is repeated.
@@ -80,35 +80,35 @@ pub const PORT_CHECK_MS: u64 = SYN_RETRY_MS + 2 * QUIET_MS;
 // The election ports.
 
 /// A candidate withdraws if it has received nothing from a quorum for this long (rule P1).
-pub const WITHDRAW_AFTER_MS: u64 = 4 * QUIET_MS;
+pub(crate) const WITHDRAW_AFTER_MS: u64 = 4 * QUIET_MS;
 /// A voter that is silent for this long is asked for its vote. If it has sent nothing in this election, it is asked
 /// after [`QUIET_MS`].
 pub const ASK_AGAIN_MS: u64 = 4 * QUIET_MS;
 
 /// How long a voter has for its answer, before its connection is replaced.
-pub const fn answer_ms(redials: u32, distance_ms: u64) -> u64 {
+pub(crate) const fn answer_ms(redials: u32, distance_ms: u64) -> u64 {
     doubled(2 * QUIET_MS, redials, 2) + distance_ms
 }
 
 /// Every running nearby voter sends something within this time.
-pub const HEARD_WITHIN_MS: u64 = ASK_AGAIN_MS + answer_ms(u32::MAX, 0);
+pub(crate) const HEARD_WITHIN_MS: u64 = ASK_AGAIN_MS + answer_ms(u32::MAX, 0);
 
 /// How long a peer with a larger id may take to dial back, before it is asked again.
-pub fn dial_back_ms(distance_ms: u64) -> u64 {
+pub(crate) fn dial_back_ms(distance_ms: u64) -> u64 {
     SYN_RETRY_MS + distance_ms
 }
 
 /// Two peers that connect to each other within this time may have done so simultaneously. A peer with a larger id that
 /// has closed its connection also gets this long to reconnect by itself.
-pub fn crossing_ms(distance_ms: u64) -> u64 {
+pub(crate) fn crossing_ms(distance_ms: u64) -> u64 {
     QUIET_MS + distance_ms
 }
 
 /// If a dial hangs for this long, another one starts in parallel. That is sooner than the kernel's own retry.
-pub const PARALLEL_DIAL_MS: u64 = 2 * RETRANSMIT_MS;
+pub(crate) const PARALLEL_DIAL_MS: u64 = 2 * RETRANSMIT_MS;
 
 /// The pause before the next dial, if the peer sent nothing after the last one.
-pub fn redial_pause_ms(last_pause_ms: u64) -> u64 {
+pub(crate) fn redial_pause_ms(last_pause_ms: u64) -> u64 {
     (2 * last_pause_ms).clamp(PING_MS, SYN_RETRY_MS)
 }
 

@@ -232,7 +232,7 @@ impl Election {
     }
 
     /// When [`Election::on_tick`] has something to do; `None` while not LOOKING.
-    pub fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         (self.state == PeerState::Looking && self.round > 0).then(|| self.decide_at.unwrap_or(self.resend.at))
     }
 

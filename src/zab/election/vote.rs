@@ -40,7 +40,7 @@ impl Vote {
     }
 
     /// Whether this is for a better leader than `other`. Rounds do not matter; a server of weight 0 is never better.
-    pub fn beats(&self, other: &Vote, view: &View) -> bool {
+    pub(crate) fn beats(&self, other: &Vote, view: &View) -> bool {
         view.weight(self.leader) != 0 && self.rank() > other.rank()
     }
 

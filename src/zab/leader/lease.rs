@@ -257,7 +257,7 @@ impl Leader {
 
     /// Sends an answer about a session. An Apache learner gets it behind the answers that still wait, because an Apache
     /// observer master needs them in the order of its requests.
-    pub fn answer_in_order(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
+    pub(crate) fn answer_in_order(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         match self.learners.get_mut(link) {
             Some(learner) if !learner.is_ringkeeper && !learner.syncs.is_empty() => {
                 learner.syncs.queue_answer(Zxid::ZERO, None, answer.to_bytes())

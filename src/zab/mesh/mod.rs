@@ -576,7 +576,8 @@ impl Mesh {
     }
 
     /// When [`Mesh::on_tick`] has something to do.
-    pub fn next_deadline(&self) -> Option<Instant> {
+    #[cfg(test)]
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let links = self.links.values().filter_map(|link| match link {
             ElectionLink::Unidentified { until, .. } => Some(*until),
             ElectionLink::Dialling { .. } | ElectionLink::Identified { .. } => None,

@@ -91,7 +91,7 @@ impl SendQueue {
     }
 
     /// Whether a lease may list `count` expired sessions now. If so, counts them towards the share.
-    pub fn admits_names(&mut self, count: usize, out: impl FnMut(ToDriver)) -> bool {
+    pub(crate) fn admits_names(&mut self, count: usize, out: impl FnMut(ToDriver)) -> bool {
         let share = self.window_bytes / EXPIRY_LIST_DIVISOR;
         let total = self.expiry_list_bytes + count * size_of::<SessionId>();
         // Only a drain resets the share, so ask for it before the share is used up.
@@ -143,7 +143,7 @@ impl SendQueue {
     ///
     /// The queue does not decode packets, so the caller passes the last commit that it has `pushed`. That zxid is noted
     /// on the last waiting piece, and counts as sent when that piece leaves.
-    pub fn sent_through(&mut self, pushed: Zxid) -> Zxid {
+    pub(crate) fn sent_through(&mut self, pushed: Zxid) -> Zxid {
         debug_assert!(self.waiting.is_empty() || self.window_left == 0);
         debug_assert!(self.window_left > 0 || self.awaits_drain);
         debug_assert_eq!(self.memory_bytes == 0, self.waiting.is_empty());
@@ -160,7 +160,7 @@ impl SendQueue {
     }
 
     /// How long the oldest piece has waited.
-    pub fn lag_ms(&self, now: Instant) -> u64 {
+    pub(crate) fn lag_ms(&self, now: Instant) -> u64 {
         self.waiting.front().map_or(0, |piece| now.millis_since(piece.queued_at))
     }
 }

@@ -374,7 +374,7 @@ impl TouchRecord {
 
     /// Pauses the relays on `link`, because they overload it (rule L8). Returns a notice for the voter, which marks its
     /// record as incomplete.
-    pub fn pause_relays(&mut self, link: LinkId, now: Instant) -> Touches {
+    pub(crate) fn pause_relays(&mut self, link: LinkId, now: Instant) -> Touches {
         if let Some(term) = &mut self.term {
             term.voters.insert(link, false);
             let length_ms = term.paused.get(&link).map_or(PAUSE_MS_MIN, |last| PAUSE_MS_MAX.min(4 * last.length_ms));

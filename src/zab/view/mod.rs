@@ -121,13 +121,7 @@ impl View {
         }
     }
 
-    /// Whether both describe the same ensemble. As in Apache, an equal version is enough. Source: QuorumMaj.equals,
-    /// QuorumHierarchical.equals.
-    pub fn same_as(&self, other: &View) -> bool {
-        self.version == other.version || self.same_members(other)
-    }
-
-    /// As [`View::same_as`], whatever the versions say.
+    /// Whether both describe the same ensemble, whatever their versions. ZK: QuorumMaj.equals, QuorumHierarchical.equals.
     pub fn same_members(&self, other: &View) -> bool {
         self.members.len() == other.members.len()
             && self.members.values().zip(other.members.values()).all(|(a, b)| a.same_as(b))
@@ -216,21 +210,17 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn views_are_the_same_by_version_or_by_members() {
+    fn views_are_the_same_by_their_members() {
         let view = view_of(&[1, 2, 3], &[4]);
-        let mut other = view_of(&[1, 2], &[]);
-        assert!(view.same_as(&other), "equal versions are enough");
-        assert!(!view.same_members(&other));
-        other.version = 5;
-        assert!(!view.same_as(&other));
+        assert!(!view.same_members(&view_of(&[1, 2], &[])));
 
         let mut spelled = View { version: 5, ..view.clone() };
         spelled.members.get_mut(&ServerId(1)).unwrap().addresses[0].host = "ZK1".into();
-        assert!(view.same_as(&spelled), "host names have no case");
+        assert!(view.same_members(&spelled), "host names have no case");
         spelled.members.get_mut(&ServerId(1)).unwrap().addresses[0].election_port = 1;
-        assert!(!view.same_as(&spelled));
+        assert!(!view.same_members(&spelled));
         let promoted = View { version: 5, ..view_of(&[1, 2, 3, 4], &[]) };
-        assert!(!view.same_as(&promoted), "a role is part of a member");
+        assert!(!view.same_members(&promoted), "a role is part of a member");
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub enum EpochError {
 
 /// Checks the epoch files against the epoch recorded in the snapshots (0 if none) and the last zxid on disk
 /// ([`Zxid::ZERO`] if the disk is empty).
-pub fn check_epochs(epochs: &Epochs, snapshot_epoch: i64, last_zxid: Zxid) -> Result<CheckedEpochs, EpochError> {
+pub(crate) fn check_epochs(epochs: &Epochs, snapshot_epoch: i64, last_zxid: Zxid) -> Result<CheckedEpochs, EpochError> {
     let data_epoch = last_zxid.epoch();
     // A missing file gets the highest epoch that the data shows.
     let default_epoch = data_epoch.max(snapshot_epoch);

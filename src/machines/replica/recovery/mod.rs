@@ -15,7 +15,8 @@ mod stretch;
 
 pub(super) use commits::CommitsOnDisk;
 
-pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR, check_epochs};
+pub(crate) use epochs::check_epochs;
+pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR};
 pub use lost_quorum::{BackupFacts, NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
 pub(super) use old_purges::may_lack_overlap_segment;

@@ -11,8 +11,7 @@
 
 use ringkeeper_state::mail::metrics::{Limit, Metrics};
 use ringkeeper_state::watch::{Mode, WatchTable};
-pub use ringkeeper_wire::base::Allowance;
-use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Now, limits};
+use ringkeeper_wire::base::{Allowance, ConnId, ErrorCode, Id, Now, limits};
 
 use super::pool::{Pool, ServerLimit, Usage};
 use crate::shard::clients::Clients;

@@ -264,7 +264,7 @@ impl Shard {
 
     /// As [`Shard::has_left`], which is the name in the library's interface.
     #[inline]
-    pub fn has_deferred_work(&self) -> bool {
+    pub(crate) fn has_deferred_work(&self) -> bool {
         !self.clients.budget.deferred.is_empty()
             || !self.clients.deferred_events.is_empty()
             || self.clients.watches.forgotten_count() > 0

@@ -46,7 +46,7 @@ impl Default for ConnectionThrottle {
 }
 
 #[derive(Clone, Debug)]
-pub struct TokenBucket {
+pub(crate) struct TokenBucket {
     rules: ConnectionThrottle,
     size: f64,
     fill_count: f64,
@@ -61,7 +61,7 @@ pub struct TokenBucket {
 impl TokenBucket {
     /// Creates a full bucket with `1 / shard_count` of the configured size and rate. The shared bucket uses a count of
     /// 1.
-    pub fn new(rules: ConnectionThrottle, shard_count: u16, now: Instant) -> TokenBucket {
+    pub(crate) fn new(rules: ConnectionThrottle, shard_count: u16, now: Instant) -> TokenBucket {
         let weight = match rules.weighted {
             true => f64::from(rules.new_session_weight.max(rules.renew_session_weight)),
             false => 1.0,
@@ -84,7 +84,7 @@ impl TokenBucket {
 
     /// Tries to take the tokens for one handshake. Returns whether
     /// the handshake may proceed, and how many tokens the bucket is short of full.
-    pub fn admit(&mut self, is_reconnect: bool, now: Instant) -> (bool, u64) {
+    pub(crate) fn admit(&mut self, is_reconnect: bool, now: Instant) -> (bool, u64) {
         if self.rules.tokens == 0 {
             return (true, 0);
         }
@@ -111,7 +111,7 @@ impl TokenBucket {
     }
 
     /// The gauge connection_drop_probability.
-    pub fn drop_probability(&self) -> f64 {
+    pub(crate) fn drop_probability(&self) -> f64 {
         self.drop_probability
     }
 

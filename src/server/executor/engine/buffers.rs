@@ -31,7 +31,7 @@ impl Buffers {
     /// All buffers together fit into the processor's cache, and there are more than the kernel usually fills between
     /// two polls.
     pub const COUNT: u16 = 256;
-    pub const BYTES: usize = 4096;
+    pub(crate) const BYTES: usize = 4096;
 
     /// Registers the group, and gives all buffers to the kernel.
     ///

@@ -95,7 +95,7 @@ impl Engine {
     }
 
     /// Adds a client. Its events have this `token`, and its bytes are read with [`Engine::receive`].
-    pub fn add_client(&self, stream: &TcpStream, token: u64) -> io::Result<()> {
+    pub(crate) fn add_client(&self, stream: &TcpStream, token: u64) -> io::Result<()> {
         self.poller.register(stream, token, Interest::ReadWrite)
     }
 
@@ -123,7 +123,7 @@ impl Engine {
     }
 
     /// Forgets a client. Must be called before its socket is closed.
-    pub fn remove_client(&mut self, token: u64) {
+    pub(crate) fn remove_client(&mut self, token: u64) {
         if let Some(ring) = &mut self.ring {
             ring.remove_client(token, &self.poller);
         }
@@ -156,12 +156,12 @@ impl Engine {
     }
 
     /// Whether the last wait has found events that have not been taken yet.
-    pub fn has_events(&self) -> bool {
+    pub(crate) fn has_events(&self) -> bool {
         self.poller.has_events() || self.ring.as_ref().is_some_and(Ring::has_events)
     }
 
     /// Appends the events that the last wait has found.
-    pub fn take_events(&mut self, out: &mut Vec<Ready>) -> io::Result<()> {
+    pub(crate) fn take_events(&mut self, out: &mut Vec<Ready>) -> io::Result<()> {
         self.poller.take_events(out);
         match &mut self.ring {
             Some(ring) => ring.take_events(&mut self.poller, out),
@@ -169,7 +169,7 @@ impl Engine {
         }
     }
 
-    pub fn has_send_ring(&self) -> bool {
+    pub(crate) fn has_send_ring(&self) -> bool {
         self.send_ring.is_some()
     }
 

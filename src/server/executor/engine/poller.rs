@@ -58,17 +58,17 @@ impl Poller {
     }
 
     /// Stops reporting that a socket is readable. It is still reported when it has space, and when it is gone.
-    pub fn pause_reads(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
+    pub(crate) fn pause_reads(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
         Ok(epoll::modify(&self.epoll, socket, epoll::EventData::new_u64(token), WRITES)?)
     }
 
     /// Reports all events of a socket again, also if they are there already.
-    pub fn resume_reads(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
+    pub(crate) fn resume_reads(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
         Ok(epoll::modify(&self.epoll, socket, epoll::EventData::new_u64(token), READS | WRITES)?)
     }
 
     /// The epoll descriptor. It is readable while there are events.
-    pub fn descriptor(&self) -> RawFd {
+    pub(crate) fn descriptor(&self) -> RawFd {
         self.epoll.as_raw_fd()
     }
 
@@ -87,12 +87,12 @@ impl Poller {
     }
 
     /// Whether the last wait has found events that have not been taken yet.
-    pub fn has_events(&self) -> bool {
+    pub(crate) fn has_events(&self) -> bool {
         !self.events.is_empty()
     }
 
     /// Appends the events that the last wait has found.
-    pub fn take_events(&mut self, out: &mut Vec<Ready>) {
+    pub(crate) fn take_events(&mut self, out: &mut Vec<Ready>) {
         out.extend(self.events.drain(..).map(ready));
     }
 
