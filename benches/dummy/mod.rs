@@ -42,7 +42,7 @@ pub(crate) enum Engine {
 }
 
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct FloorArgs {
+pub(crate) struct DummyArgs {
     /// Kernel interface for network I/O
     #[arg(long, value_enum)]
     engine: Engine,
@@ -61,7 +61,7 @@ pub(crate) struct FloorArgs {
 }
 
 /// Serves until it is killed.
-pub(crate) fn run(args: &FloorArgs) -> Result<(), String> {
+pub(crate) fn run(args: &DummyArgs) -> Result<(), String> {
     if args.role.is_some() && args.engine != Engine::Epoll {
         return Err("a dummy with --role has no io_uring engine; use --engine epoll".into());
     }

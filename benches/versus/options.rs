@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
-use crate::dummy::FloorArgs;
+use crate::dummy::DummyArgs;
 use crate::scoreboard::{Part, ScoreboardArgs};
 
 /// The kinds of server that can be compared.
@@ -55,7 +55,7 @@ impl fmt::Display for Kind {
 pub(crate) enum Role {
     /// Serves as the dummy until killed
     #[command(hide = true)]
-    Dummy(FloorArgs),
+    Dummy(DummyArgs),
 }
 
 /// Compares Apache ZooKeeper and ringkeeper under the same load. A minimal server, the dummy, is the baseline.

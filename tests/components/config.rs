@@ -924,7 +924,7 @@ fn from_disk(path: &str) -> Config {
 /// The table for operators: its numbers are the code's, and no limit is missing.
 #[test]
 fn the_table_of_limits_is_true() {
-    let text = include_str!("../../deploy/limits.md");
+    let text = include_str!("../../deploy/manual/limits.md");
     let rows: Vec<Vec<&str>> = text
         .lines()
         .filter(|line| line.starts_with("| ") && !line.starts_with("| what"))

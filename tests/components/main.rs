@@ -2,5 +2,5 @@
 
 mod allocations;
 mod config;
-mod floor;
+mod dummy;
 mod recovery;

@@ -48,8 +48,10 @@ def test_leadership_goes_to_the_near_voter_and_returns_by_priority(monkeypatch):
         return json.loads(run(cluster, cluster[1], "status", "--json").splitlines()[-1])["members"][2]["round_trip_ms"] or 0
 
     monkeypatch.setenv("RINGKEEPER_PASSWORD", "hush")
+    # The leader is on another host, so the password goes there only with http://.
+    handover = ["handover", "--to", 1, "--admin", "http://127.0.0.1:8080"]
     with Isolated(THREE, tick=CALM_TICK, settings=SUPER) as cluster, relay.far(cluster, 200, member=cluster[3]):
-        wait_for("a follower finds the leader", lambda: "Server 1 leads" in run(cluster, cluster[2], "handover", "--to", 1), 15, pause=1)
+        wait_for("a follower finds the leader", lambda: "Server 1 leads" in run(cluster, cluster[2], *handover), 15, pause=1)
         wait_for("status shows the distance", lambda: round_trip_ms() >= 200, 15, pause=1)
         cluster[1].stop()
         assert cluster.leader() is cluster[2]

@@ -234,7 +234,7 @@ fn every_source_file_that_is_cited_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let files: Vec<PathBuf> =
         [src(), benches(), root.join("tests")].iter().flat_map(|folder| sources(folder)).collect();
-    let pages = FACTS.iter().map(|(_, page)| *page).chain(["src/ARCHITECTURE.md", "tests/parity/differences.md"]);
+    let pages = FACTS.iter().map(|(_, page)| *page).chain(["src/ARCHITECTURE.md", "deploy/manual/differences.md"]);
     let mut broken = BTreeSet::new();
     for path in sources(&src()).into_iter().chain(pages.map(|page| root.join(page))) {
         let text = fs::read_to_string(&path).unwrap();

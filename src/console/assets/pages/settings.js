@@ -25,7 +25,7 @@ export default function Settings() {
       ${notes.map(note => html`<p class="foot">${note}</p>`)}
     </section>`;
   return html`
-    <${Heading} title="Settings" lead=${html`What this member runs with. <${Manual} topic="reload">Some change without a restart<//>.`}>
+    <${Heading} title="Settings" lead=${html`What this member runs with. <${Manual} topic="configuration">Some change without a restart<//>.`}>
       <${Filter} label="Find a setting" value=${filter} onText=${setFilter} />
       <${Choice} label="Settings" options=${['Set', 'All']} value=${which} onChoose=${setWhich} />
     <//>

@@ -1,8 +1,8 @@
-//! The floor of `benches/versus`, on both engines: it answers in order, whatever waits for the disk, and a client that
-//! does not read for a while misses nothing. Three floors answer a write only when two of them have it.
+//! The dummy of `benches/versus`, on both engines: it answers in order, whatever waits for the disk, and a client that
+//! does not read for a while misses nothing. Three dummies answer a write only when two of them have it.
 
-#[path = "../../benches/floor/mod.rs"]
-mod floor_server;
+#[path = "../../benches/dummy/mod.rs"]
+mod dummy_server;
 #[path = "../blackbox/support/mod.rs"]
 mod support;
 
@@ -18,7 +18,7 @@ use ringkeeper_bench::wire::{self, op};
 #[derive(Parser)]
 struct Cli {
     #[command(flatten)]
-    floor: floor_server::FloorArgs,
+    dummy: dummy_server::DummyArgs,
 }
 
 /// Requests of one client; their replies are more than two sockets hold.
@@ -28,25 +28,25 @@ const WRITES: i32 = 7;
 /// How long a write without a quorum is watched for an answer.
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// Starts a floor on a thread that ends with the test, and returns its port. `name` distinguishes its file.
+/// Starts a dummy on a thread that ends with the test, and returns its port. `name` distinguishes its file.
 fn start(name: &str, flags: &[&str]) -> u16 {
     let port = support::free_port();
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("floor-{name}"));
-    let words = ["floor", "--port", &port.to_string(), "--file", file.to_str().unwrap()];
-    let args = Cli::parse_from(words.iter().chain(flags)).floor;
-    std::thread::spawn(move || panic!("the floor ended: {:?}", floor_server::run(&args)));
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("dummy-{name}"));
+    let words = ["dummy", "--port", &port.to_string(), "--file", file.to_str().unwrap()];
+    let args = Cli::parse_from(words.iter().chain(flags)).dummy;
+    std::thread::spawn(move || panic!("the dummy ended: {:?}", dummy_server::run(&args)));
     port
 }
 
 fn dial(port: u16) -> TcpStream {
-    // A floor writes its file before it listens.
+    // A dummy writes its file before it listens.
     for _ in 0..support::TIMEOUT.as_millis() / 50 {
         if let Ok(stream) = TcpStream::connect(("127.0.0.1", port)) {
             return stream;
         }
         std::thread::sleep(Duration::from_millis(50));
     }
-    panic!("the floor does not listen");
+    panic!("the dummy does not listen");
 }
 
 fn read_frame(stream: &mut impl Read) -> Vec<u8> {
@@ -77,7 +77,7 @@ fn answers_in_order(port: u16) {
             _ => wire::read(&mut requests, xid, op::GET_DATA, "/a", false),
         }
     }
-    // The floor must not stop reading because nobody reads what it says.
+    // The dummy must not stop reading because nobody reads what it says.
     stream.write_all(&requests).unwrap();
     let mut replies = std::io::BufReader::new(stream);
     for xid in 1..=REQUESTS {
@@ -100,7 +100,7 @@ fn io_uring_answers_in_order() {
     let release = system.release().to_string_lossy();
     let major: u32 = release.split('.').next().and_then(|number| number.parse().ok()).expect("a kernel's release");
     if major < 6 {
-        return support::skip(&format!("the ring's floor needs Linux 6.0, this is {release}"));
+        return support::skip(&format!("the ring's dummy needs Linux 6.0, this is {release}"));
     }
     if let Err(error) = io_uring::IoUring::new(2) {
         return support::skip(&format!("io_uring is refused: {error}"));
@@ -129,7 +129,7 @@ fn relay(quorum_port: u16, gate: Gate) -> u16 {
     port
 }
 
-/// Starts three floors. Returns their ports, with the leader's first, and the gates of the followers.
+/// Starts three dummies. Returns their ports, with the leader's first, and the gates of the followers.
 fn start_three(name: &str) -> ([u16; 3], [Gate; 2]) {
     let member = |number: usize, role: &str, quorum_port: u16| {
         let flags = ["--engine", "epoll", "--role", role, "--quorum-port", &quorum_port.to_string()];
