@@ -27,8 +27,7 @@ impl Leader {
         self.learners.broadcast_with(out, |link| {
             let is_eligible = link.ping_timer.round_trip_us().is_some_and(|micros| micros >= round_trip_min_us)
                 && link.votes
-                // The learner runs release 0.4 or later.
-                && link.reports.ability() >= Ability::SharesTouches
+                && link.reports.ability() == Ability::Full
                 // An observer master must not commit early (rule C5). It never reports `awaits_moves`.
                 && link.reports.awaits_moves()
                 // An early commit must not overtake the answer to a sync.

@@ -138,8 +138,7 @@ impl Leader {
         self.review_peers();
         let views = [Some(&self.views.active), self.views.next.as_ref()].into_iter().flatten();
         let mut voters = views.flat_map(|view| view.members.keys().filter(|id| view.is_voter(**id)));
-        // The ability `LogsMoves` includes Keeper's writes.
-        voters.all(|id| *id == self.me || self.peers.of(*id) >= Ability::LogsMoves)
+        voters.all(|id| *id == self.me || self.peers.of(*id) == Ability::Full)
     }
 
     pub fn take_candidate(&mut self) -> Option<ServerId> {

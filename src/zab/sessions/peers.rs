@@ -1,5 +1,5 @@
 //! Tracks which of ringkeeper's protocol extensions each other member supports. An ensemble may mix Apache ZooKeeper
-//! and several ringkeeper releases. Members learn each other's ability from the [`Terms`] of lease requests and their
+//! and ringkeeper. Members learn each other's ability from the [`Terms`] of lease requests and their
 //! answers.
 
 use std::collections::BTreeMap;
@@ -12,38 +12,27 @@ use ringkeeper_wire::codec::lease::Terms;
 pub enum Ability {
     #[default]
     Unknown,
-    /// Nothing beyond Zab: Apache, and ringkeeper 0.1.
+    /// Nothing beyond Zab: Apache.
     PlainZab,
-    /// Serves clients only within a lease.
+    /// Serves clients only within a lease. An observer master whose leader is Apache offers no more than that.
     Leases,
-    /// Logs each reconnection of a session, has a quorum confirm each `sync`, and supports ClickHouse Keeper's writes
-    /// (since 0.2).
-    LogsMoves,
-    /// Lets a learner rejoin the same epoch without disconnecting its clients (since 0.3).
-    TakesBack,
-    /// Shares each session's last activity through a [`TouchRecord`](super::TouchRecord) (since 0.4).
-    SharesTouches,
+    /// Also logs each reconnection of a session, has a quorum confirm each `sync`, supports ClickHouse Keeper's writes,
+    /// lets a learner rejoin its epoch with its clients, and shares a [`TouchRecord`](super::TouchRecord).
+    Full,
 }
 
 impl Ability {
-    /// A learner's ability, from the flags in its lease request. A request has no flag for `TakesBack`, which matters
-    /// only in a leader.
+    /// A learner's ability, from the flags in its lease request.
     pub(crate) fn of_learner(terms: Terms) -> Ability {
-        match terms {
-            Terms { has_keeper_writes: false, .. } => Ability::Leases,
-            Terms { shares_touches: false, .. } => Ability::LogsMoves,
-            _ => Ability::SharesTouches,
-        }
+        if terms.has_keeper_writes && terms.shares_touches { Ability::Full } else { Ability::Leases }
     }
 
-    /// A leader's ability, from the flags in its answer. A leader without lease support answers without terms. The
-    /// result is at most `TakesBack`.
+    /// A leader's ability, from the flags in its answer. Apache answers without terms.
     pub(crate) fn of_leader(terms: Option<Terms>) -> Ability {
         match terms {
             None => Ability::PlainZab,
-            Some(Terms { logs_moves: false, .. }) => Ability::Leases,
-            Some(Terms { takes_back: false, .. }) => Ability::LogsMoves,
-            Some(_) => Ability::TakesBack,
+            Some(Terms { logs_moves: true, takes_back: true, .. }) => Ability::Full,
+            Some(_) => Ability::Leases,
         }
     }
 }
@@ -75,9 +64,9 @@ impl Peers {
     pub fn on_lease(&mut self, terms: Option<Terms>, voters: impl Iterator<Item = ServerId>) {
         // `is_mixed`: a member without leases may be serving clients.
         self.are_all_leased = terms.is_some_and(|terms| !terms.is_mixed);
-        // The leader sets this flag only if every voter has `LogsMoves`. Otherwise it is unknown which voters lack it.
+        // The leader sets this flag only if every voter is `Full`. Otherwise it is unknown which voters are not.
         match terms.is_some_and(|terms| terms.has_keeper_writes) {
-            true => voters.for_each(|id| self.note(id, Ability::LogsMoves)),
+            true => voters.for_each(|id| self.note(id, Ability::Full)),
             false => self.abilities.clear(),
         }
     }

@@ -108,7 +108,7 @@ pub struct Ensemble<'a> {
     pub quorum_confirmed_at: Instant,
     /// Whether the voters that satisfy a predicate form a quorum.
     pub is_quorum: &'a dyn Fn(Voters<'_>) -> bool,
-    /// No learner is known to lack [`Ability::SharesTouches`](super::Ability::SharesTouches).
+    /// No learner is known to lack [`Ability::Full`](super::Ability::Full).
     pub all_share_touches: bool,
     /// See [`Peers::are_all_leased`](super::Peers::are_all_leased).
     pub are_all_leased: bool,

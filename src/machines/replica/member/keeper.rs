@@ -38,7 +38,7 @@ impl Member {
             }
             (Some(KeeperWord::Rqld), role) if role.orders_writes() => "This server leads already.".to_owned(),
             (Some(KeeperWord::Rqld), Role::Following(following))
-                if !self.ensemble.settings.observer && following.learner.leader_ability() >= Ability::LogsMoves =>
+                if !self.ensemble.settings.observer && following.learner.leader_ability() == Ability::Full =>
             {
                 following.lease_requests.asks_to_lead = true;
                 "Sent leadership request to leader.".to_owned()

@@ -88,8 +88,8 @@ impl Barriers {
             body: Bytes::from(DELETE_ROOT_BODY),
             ids: AuthIds::default(),
         };
-        // A leader with this level of ringkeeper's extensions confirms each `sync` with a quorum.
-        let barrier = if following.learner.leader_ability() >= Ability::LogsMoves {
+        // A ringkeeper leader confirms each `sync` with a quorum.
+        let barrier = if following.learner.leader_ability() == Ability::Full {
             Request::Sync(request(SessionId::NONE, OpCode::Sync))
         } else {
             let session = *self.unused_session.get_or_insert_with(|| cx.core.sessions.new_id());

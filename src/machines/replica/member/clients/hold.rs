@@ -114,7 +114,7 @@ impl Clients {
     /// The first epoch in which a learner's clients may continue after this link; `None` if they must be disconnected.
     fn first_epoch_for_learner(&self, following: &Following, ensemble: &Ensemble, core: &Core) -> Option<Epoch> {
         let ability = ensemble.leader_ability(&following.learner);
-        if ability < Ability::LogsMoves {
+        if ability < Ability::Full {
             return None;
         }
         // The first lease on a link confirms the leader's ability. If the link broke before that, `ability` comes from
@@ -129,8 +129,7 @@ impl Clients {
         if has_observer_master {
             return None;
         }
-        // `TakesBack`: the leader lets a learner rejoin its epoch with its clients.
-        let can_rejoin = ability >= Ability::TakesBack && self.can_rejoin_same_epoch(following, core);
+        let can_rejoin = self.can_rejoin_same_epoch(following, core);
         Some(if can_rejoin { following.epoch() } else { following.epoch().next() })
     }
 
@@ -159,7 +158,7 @@ impl Clients {
         // Several epochs may pass before this member rejoins. Its clients can continue only if the leaders of all those
         // epochs logged moves. Any voter may have led, so all must have that ability. Otherwise the clients can
         // continue in the very next epoch at the latest.
-        let may_skip_epochs = ensemble.other_voters().all(|voter| ensemble.peers.of(voter) >= Ability::LogsMoves)
+        let may_skip_epochs = ensemble.other_voters().all(|voter| ensemble.peers.of(voter) == Ability::Full)
             && mark("clients are held for any later epoch");
         let last_epoch = if may_skip_epochs { ANY_LATER_EPOCH } else { lost.next() };
         let keeps_serving = self.service == Service::Everybody && !self.is_shutting_down();

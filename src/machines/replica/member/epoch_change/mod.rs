@@ -123,7 +123,7 @@ impl FollowHandler<'_> {
             return Err(RoleExit::holding_clients("the leader begins a new epoch"));
         }
         tracing::info!(epoch = next.0, "the leader begins a new epoch");
-        if self.ensemble.leader_ability(&self.following.learner) < Ability::LogsMoves {
+        if self.ensemble.leader_ability(&self.following.learner) < Ability::Full {
             // This leader has logged no reconnections, so any client here may have moved to another member unnoticed.
             self.clients.moves.were_missed = true;
         }

@@ -106,7 +106,7 @@ impl LeadHandler<'_> {
         let quorum = ringkeeper_zab::sessions::Ensemble {
             quorum_confirmed_at: self.leader.led(),
             is_quorum: &|counts| views.has_quorum_of(counts),
-            all_share_touches: self.leader.learners().may_all_have(Ability::SharesTouches),
+            all_share_touches: self.leader.learners().may_all_have(Ability::Full),
             are_all_leased: !self.leader.is_mixed(),
         };
         let touches = &mut self.clients.leases.touches;

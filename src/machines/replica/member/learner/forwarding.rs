@@ -146,7 +146,7 @@ impl FollowHandler<'_> {
         // - It is a closeSession, which the leader accepts from any of the session's connections.
         let may_be_from_a_server = cxid.0 <= 0; // As a move or an expiry.
         let may_have_moved = self.clients.moves.may_have_moved(session);
-        let are_moves_unlogged = || self.following.learner.leader_ability() < Ability::LogsMoves;
+        let are_moves_unlogged = || self.following.learner.leader_ability() < Ability::Full;
         let is_close = matches!(txn, Txn::CloseSession { .. }) && mark("any connection may close its session");
         let may_be_other_request = may_be_from_a_server || may_have_moved || is_close || are_moves_unlogged();
         let is_own = !may_be_other_request || may_have_caused(write.op, &write.body, txn);

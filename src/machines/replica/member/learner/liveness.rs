@@ -204,7 +204,7 @@ fn situation<'a>(following: &Following, ensemble: &'a Ensemble, false_alarms: &F
         epoch: following.epoch(),
         is_up_to_date: following.is_up_to_date(),
         is_elector: is_elector(following, ensemble),
-        can_rejoin: following.learner.leader_ability() >= Ability::TakesBack,
+        can_rejoin: following.learner.leader_ability() == Ability::Full,
         recovery_ms: ensemble.voting.mesh().recovery_ms(following.source()),
         leader_timeout_ms: false_alarms.timeout_ms(),
         hold_ms: ensemble.tuning.hold_ms,

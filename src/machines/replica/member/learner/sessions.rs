@@ -73,7 +73,7 @@ impl FollowHandler<'_> {
         let connection = self.clients.moves.on_moved(header.session, core)?;
         // Apache's observer master answers a handshake before it passes the move on. Under such a server the
         // connection here may be the new one already.
-        let is_old_connection = self.following.learner.leader_ability() >= Ability::LogsMoves;
+        let is_old_connection = self.following.learner.leader_ability() == Ability::Full;
         is_old_connection.then(|| hang_up(connection))
     }
 
