@@ -25,6 +25,9 @@ const QUICK_FAILOVER_US: u64 = 400_000;
 /// Like `QUICK_FAILOVER_US`, for steady clients.
 const STEADY_FAILOVER_US: u64 = 1_500_000;
 
+/// The most failovers at the end of another run.
+const FAILOVERS_MAX: u32 = 4;
+
 /// The minimum and maximum number of leaders killed in an election run. The run stops once a connection has survived.
 const LEADER_KILLS: std::ops::Range<u32> = 2..20;
 
@@ -33,7 +36,7 @@ fn write() -> Op {
 }
 
 impl<M: Machine> Cluster<M> {
-    /// Checks one failover. The leader is killed and comes back at once, perhaps while the others still vote.
+    /// Checks a failover. The leader is killed and comes back at once, perhaps while the others still vote.
     ///
     /// Runs with hostile peers skip this check. Such a peer can claim a voter's id, and make a candidate accept a far
     /// higher epoch. That member then cannot follow any leader until the next election. Only authentication between
@@ -45,9 +48,16 @@ impl<M: Machine> Cluster<M> {
         {
             return Ok(());
         }
-        self.await_leader_after(Epoch::ZERO, self.plan.election_us())?;
-        self.lose_leader(Stop::Kill)?;
-        self.must_serve()
+        // Few failovers are quick enough for the check of kept connections, so a run that can keep them tries again.
+        for _ in 0..if self.settings_keep_clients() { FAILOVERS_MAX } else { 1 } {
+            self.await_leader_after(Epoch::ZERO, self.plan.election_us())?;
+            self.lose_leader(Stop::Kill)?;
+            self.must_serve()?;
+            if self.summary.kept_connections > 0 {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// The main loop of an election run.
@@ -134,15 +144,19 @@ impl<M: Machine> Cluster<M> {
         {
             self.run_until(self.now_us + 20_000)?;
         }
-        // Connections are guaranteed to survive only a single, quick election without a partition. The settings must
-        // also allow it: a long enough syncLimit, leaders that serve clients, and no zxid rollovers.
+        // Connections are guaranteed to survive only a single, quick election without a partition.
         let is_next = self.ground_truth.leaders_by_epoch.keys().next_back() == Some(&epoch.next());
-        let sync_ms = self.plan.sync_limit * self.plan.tick_ms as u32;
-        let settings_keep_clients = sync_ms >= 800 && self.plan.leader_serves && self.plan.epoch_txns_max == u32::MAX;
-        if is_quick && is_next && settings_keep_clients && blocked_paths.is_empty() {
+        if is_quick && is_next && self.settings_keep_clients() && blocked_paths.is_empty() {
             self.must_have_kept_connections(&links, &snapshots, killed_at)?;
         }
         Ok(())
+    }
+
+    /// Connections can survive an election only with a long enough syncLimit, leaders that serve clients, and no zxid
+    /// rollovers.
+    fn settings_keep_clients(&self) -> bool {
+        let sync_ms = self.plan.sync_limit * self.plan.tick_ms as u32;
+        sync_ms >= 800 && self.plan.leader_serves && self.plan.epoch_txns_max == u32::MAX
     }
 
     /// The oldest unanswered request of an open connection, if it was sent no later than `sent_by`.
