@@ -253,14 +253,7 @@ impl Source<'_> {
                 ),
             });
         }
-        if let Some(pair) =
-            changes.windows(2).find(|pair| pair[1].time.0.saturating_sub(pair[0].time.0) > CLOCK_JUMP_MS)
-        {
-            let (later, earlier) = (pair[0].zxid, pair[1].zxid);
-            caveats.push(Caveat::other(format!(
-                "A clock went back between zxids {earlier} and {later}. The order is right, the times are not."
-            )));
-        }
+        caveats.extend(clock_jump(&changes));
         if query.is_subtree
             && self.bounds.forgotten.iter().any(|it| path::is_below(it.as_bytes(), query.path.as_bytes()))
         {
@@ -300,4 +293,13 @@ impl Source<'_> {
             });
         }
     }
+}
+
+/// A warning if the times of these changes, newest first, contradict their order.
+fn clock_jump(changes: &[Change]) -> Option<Caveat> {
+    let pair = changes.windows(2).find(|pair| pair[1].time.0.saturating_sub(pair[0].time.0) > CLOCK_JUMP_MS)?;
+    let (later, earlier) = (pair[0].zxid, pair[1].zxid);
+    Some(Caveat::other(format!(
+        "A clock went back between zxids {earlier} and {later}. The order is right, the times are not."
+    )))
 }

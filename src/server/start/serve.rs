@@ -599,12 +599,10 @@ impl Plan {
                 Some(end)
             };
             let acceptor_side = setup.kerberos.clone().map(kerberos::Side::Accepts);
-            let mut sockets = ClientSockets::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone())?;
-            sockets.set_handshake_rules(setup.handshake_rules.clone());
             assignments[index].shard = Some(ShardSide {
                 machine,
                 calls: MachineCalls::new(&wakes[index]),
-                sockets,
+                sockets: client_sockets(setup, loads[shard].clone())?,
                 arrivals,
                 acceptor: None,
                 to_replica,
@@ -669,6 +667,12 @@ impl Plan {
             all.into_iter().max_by_key(|backend| backend.missing.is_some()).expect("a server has an executor");
         Ok((threads, reported))
     }
+}
+
+fn client_sockets(setup: &Setup, load: Arc<Load>) -> io::Result<ClientSockets> {
+    let mut sockets = ClientSockets::new(setup.admission.clone(), load, setup.keyring.clone())?;
+    sockets.set_handshake_rules(setup.handshake_rules.clone());
+    Ok(sockets)
 }
 
 /// The indexes in `places` of the replica and of each shard.

@@ -137,8 +137,8 @@ mod tests {
 
     #[test]
     fn the_page_lists_the_same_timers_in_the_same_order() {
-        let items = include_str!("timers.rs").lines().filter(|line| line.starts_with("pub "));
-        let names = items.filter_map(|line| line.split([':', '(']).next()?.rsplit(' ').next());
+        let items = include_str!("timers.rs").lines().filter(|line| line.starts_with("pub"));
+        let names = items.filter_map(|line| line.split_once(' ')?.1.split([':', '(']).next()?.rsplit(' ').next());
         let table = include_str!("../links.md").split("\n## ").find(|section| section.starts_with("Timers")).unwrap();
         let listed = table.lines().filter_map(|row| row.strip_prefix("| `")?.split('`').next());
         assert_eq!(Vec::from_iter(names), Vec::from_iter(listed));

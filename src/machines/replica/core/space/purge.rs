@@ -49,7 +49,7 @@ impl Storage {
 
     /// Runs step 2 on volumes that are low but not short, until the free space is well above the warning level.
     fn purge_early(&mut self, settings: &Settings, outlook: &Outlook, committed: Zxid, now: Now, out: &mut Effects) {
-        // "Well above" means still ample after another share of the available space is used (`replica/room.rs`).
+        // "Well above" means still ample after another share of the available space is used (`state/room.rs`).
         let projected = outlook.usable.less_a_share().levels(settings.segment_bytes, outlook.snapshot_bytes);
         let level = outlook.levels[DATA].max(outlook.levels[JOURNAL]);
         let space = &mut self.snapshots.space;
