@@ -111,7 +111,7 @@ async fn show_changes(user: User, Query(params): Query<HistoryParams>) -> Result
     let action = if query.is_subtree { Action::Exists } else { Action::Read };
     let slot = QuerySlot::take(&user, action, &query.path).await?.for_listing();
     let changes = slot.ask(move |source, permissions| list(source, &query, permissions)).await?;
-    Ok(slot.json(changes)?)
+    slot.json(changes)
 }
 
 fn list(source: &Source<'_>, query: &history::Query, permissions: Option<&dyn Asker>) -> Result<Changes, Error> {
@@ -139,7 +139,7 @@ async fn show_past(user: User, Query(params): Query<HistoryParams>) -> Result<Re
     let slot = QuerySlot::take(&user, Action::Read, &path).await?;
     if !is_streamed {
         let past = read(&slot, &path, at, depth).await?;
-        return Ok(slot.json(past)?);
+        return slot.json(past);
     }
     let answer = slot.stream(move |source, permissions, sender| {
         source.past_in_pages(&path, at, depth, permissions, &mut |znodes, hidden| {
@@ -147,7 +147,7 @@ async fn show_past(user: User, Query(params): Query<HistoryParams>) -> Result<Re
             records.for_each(|record| sender.put(&record));
         })
     });
-    Ok(answer.await?)
+    answer.await
 }
 
 impl HistoryParams {

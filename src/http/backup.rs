@@ -193,9 +193,7 @@ pub(crate) async fn restore(request: &Parts, body: Body, end_at: EndAt, control:
         return Err(disabled_error("admin.restore.enabled"));
     }
     if body.is_end_stream() {
-        return Err(
-            Failure::new(StatusCode::BAD_REQUEST, "The body must be a snapshot: curl --data-binary @FILE").into()
-        );
+        return Err(Failure::new(StatusCode::BAD_REQUEST, "The body must be a snapshot: curl --data-binary @FILE"));
     }
     control
         .machines

@@ -184,7 +184,7 @@ pub(crate) async fn list(State(control): State<Control>, request: Parts) -> Resu
         let why = format!(
             "ringkeeper.historyHours, historyMb or historyForget hides transactions after zxid {after} [RK2130]"
         );
-        return Err(Failure::new(StatusCode::GONE, why).into());
+        return Err(Failure::new(StatusCode::GONE, why));
     }
     // A caller that has caught up may receive hidden values from now on.
     if is_continuing || last >= through {

@@ -209,9 +209,9 @@ impl DigestInput<'_> {
         ]);
         let mut session = vec![&secret[..], b":", self.nonce, b":", self.cnonce];
         session.extend(self.authzid.iter().flat_map(|authzid| [&b":"[..], authzid]));
-        let (session, ha2) = (hex::encode(&hash(&session)), hex::encode(&hash(&[method.as_bytes(), b":", self.uri])));
+        let (session, ha2) = (hex::encode(hash(&session)), hex::encode(hash(&[method.as_bytes(), b":", self.uri])));
         let nonces = [self.nonce, b":00000001:", self.cnonce].concat();
-        hex::encode(&hash(&[session.as_bytes(), b":", &nonces, b":auth:", ha2.as_bytes()]))
+        hex::encode(hash(&[session.as_bytes(), b":", &nonces, b":auth:", ha2.as_bytes()]))
     }
 }
 

@@ -179,7 +179,7 @@ pub(super) fn server(shards: usize, clients: Clients) -> Result<Vec<Box<dyn Mach
     };
     let mut conns = Vec::new();
     for _ in 0..clients.connections {
-        let ShardSide { shard, says, .. } = &mut sides[0];
+        let ShardSide { shard, .. } = &mut sides[0];
         let conn = shard.on_accept(([127, 0, 0, 1], 4000).into(), NOW);
         call(&mut sides, conn, &|out| wire::connect_request(out, 30_000))?;
         conns.push(conn);
