@@ -386,7 +386,7 @@ fn is_test(path: &Path) -> bool {
 const FUNCTION_LINES_MAX: usize = 80;
 
 /// Which operation is answered how: a table.
-const LONG: &[&str] = &["machines/shard/serve::answer"];
+const LONG: &[&str] = &["machines/shard/reads/serve::answer"];
 
 #[test]
 fn functions_can_be_read_at_once() {
