@@ -7,11 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringkeeper_auth::tls::{Client, Session};
-use ringkeeper_client::{Login, Stream};
+use ringkeeper_client::{Cause, Login, Stream};
 use socket2::{Domain, Socket, Type};
 
 use super::Run;
-use super::session::CLOSED_BY_SERVER;
 
 /// The maximum number of connections from one loopback address. An address has about 28,000 ephemeral ports.
 const CONNECTIONS_PER_SOURCE: usize = 20_000;
@@ -69,7 +68,7 @@ impl Endpoint {
         socket.set_read_timeout(Some(timeout)).map_err(|e| e.to_string())?;
         let session = self.tls.as_ref().map(|client| Session::connect(client, self.address.ip())).transpose()?;
         let mut stream = Stream::new(socket, session);
-        stream.write_all(first).map_err(|e| self.handshake_error(&e.to_string()))?;
+        stream.write_all(first).map_err(|e| self.handshake_error(&e))?;
         Ok(stream)
     }
 
@@ -77,16 +76,15 @@ impl Endpoint {
     /// Linux reports a reset or a broken pipe.
     pub(crate) fn connect_error(&self, error: &io::Error) -> OpenError {
         match error.kind() {
-            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => self.handshake_error(&error.to_string()),
+            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => self.handshake_error(error),
             _ => format!("cannot connect to {self}: {error}").into(),
         }
     }
 
     /// The error for a failed handshake. If the server closed the connection although earlier handshakes succeeded, the
     /// cause is taken to be its connection limit.
-    pub(crate) fn handshake_error(&self, error: &str) -> OpenError {
-        let has_hung_up = ["reset", "Broken pipe", CLOSED_BY_SERVER].iter().any(|words| error.contains(words));
-        let is_at_limit = has_hung_up && ANY_SESSION_GRANTED.load(Ordering::Relaxed);
+    pub(crate) fn handshake_error(&self, error: &io::Error) -> OpenError {
+        let is_at_limit = Cause::of(error) == Cause::Closed && ANY_SESSION_GRANTED.load(Ordering::Relaxed);
         let why = match is_at_limit {
             true => {
                 format!("{self} takes no more connections: raise its maxClientCnxns, or give fewer --connections")

@@ -14,7 +14,7 @@ const NO_NODE: i32 = -101;
 const NOT_EMPTY: i32 = -111;
 
 /// The cause that an error names when the stream ends before a reply.
-pub(crate) const CLOSED_BY_SERVER: &str = "the server closed the connection";
+const CLOSED_BY_SERVER: &str = "the server closed the connection";
 
 /// The timeout for a single reply.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -154,16 +154,16 @@ fn receive_handshake(server: &Endpoint, mut stream: Stream) -> Result<Opened, Op
 }
 
 /// Reads exactly one frame, without its length.
-fn read_frame(stream: &mut Stream) -> Result<Vec<u8>, String> {
+fn read_frame(stream: &mut Stream) -> io::Result<Vec<u8>> {
     let cause = |error: io::Error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => CLOSED_BY_SERVER.to_string(),
-        _ => error.to_string(),
+        io::ErrorKind::UnexpectedEof => io::Error::new(error.kind(), CLOSED_BY_SERVER),
+        _ => error,
     };
     let mut length = [0; 4];
     stream.read_exact(&mut length).map_err(cause)?;
     let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
     if length > wire::FRAME_BYTES_MAX {
-        return Err(format!("the server sent a frame with the invalid length {length}"));
+        return Err(io::Error::other(format!("the server sent a frame with the invalid length {length}")));
     }
     let mut frame = vec![0; length];
     stream.read_exact(&mut frame).map_err(cause)?;

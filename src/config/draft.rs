@@ -33,11 +33,6 @@ impl Setting {
         }
     }
 
-    /// The value names a file that cannot be read.
-    pub(crate) fn unreadable(&self, error: &std::io::Error, remedy: &str) -> ConfigError {
-        ConfigError { names_unreadable_file: true, ..self.wrong(format!("cannot be read ({error})"), remedy) }
-    }
-
     /// The value, unless it may be a secret.
     pub fn shown(&self) -> &str {
         if Key::hides(&self.key, &self.value) { "(hidden)" } else { &self.value }

@@ -4,7 +4,7 @@
 //! remedy.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Where a setting was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,8 +76,8 @@ pub struct ConfigError {
     pub remedy: String,
     /// The setting whose value is wrong, if it is one setting.
     pub key: Option<Box<str>>,
-    /// The value names a file that cannot be read.
-    pub names_unreadable_file: bool,
+    /// The file that a setting names, if it cannot be read.
+    pub unreadable_file: Option<Box<Path>>,
 }
 
 impl ConfigError {
@@ -93,8 +93,12 @@ impl ConfigError {
             problem: problem.into(),
             remedy: remedy.into(),
             key: None,
-            names_unreadable_file: false,
+            unreadable_file: None,
         }
+    }
+
+    pub(crate) fn about_unreadable(self, file: &Path) -> ConfigError {
+        ConfigError { unreadable_file: Some(file.into()), ..self }
     }
 
     /// The code that the manual explains.

@@ -173,7 +173,7 @@ impl LoginFile {
         let path = jaas::path_of(&setting.value);
         let bytes = outside.read(&path).map_err(|error| {
             let remedy = "name a JAAS file that this server may read, or remove it";
-            setting.unreadable(&error, remedy)
+            setting.wrong(format!("cannot be read ({error})"), remedy).about_unreadable(&path)
         })?;
         let wrong = |line, problem| {
             let place = Place::Line { file: path.clone(), line };

@@ -200,7 +200,9 @@ pub(super) fn session_secret_file(draft: &mut Draft, setting: &Setting) -> Confi
 pub(super) fn read_session_secret(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult {
     let Some(file) = draft.login.session_secret_file.clone() else { return Ok(()) };
     let remedy = "name a file that this server may read, with the same secret at all members";
-    let bytes = outside.read(file.value.as_ref()).map_err(|error| file.unreadable(&error, remedy))?;
+    let bytes = outside.read(file.value.as_ref()).map_err(|error| {
+        file.wrong(format!("cannot be read ({error})"), remedy).about_unreadable(file.value.as_ref())
+    })?;
     let secret = saved::value(&bytes).map_err(|fault| file.wrong(format!("cannot be read: {fault}"), remedy))?;
     draft.config.auth.passwords = passwords(secret.trim(), &file)?;
     Ok(())

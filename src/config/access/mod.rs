@@ -62,6 +62,7 @@ fn load(draft: &mut Draft, key: &'static str, file: Option<PathBuf>, outside: &d
     let bytes = outside.read_start(&file, FILE_BYTES_MAX + 1).map_err(|error| {
         let problem = format!("{key}={} cannot be read ({error})", file.display());
         ConfigError::new(ConfigErrorKind::Unreadable, place, problem, "name a file that the server's user may read")
+            .about_unreadable(&file)
     });
     let parsed = bytes.and_then(|bytes| parse(&file, &bytes, config.auth.digest_algorithm));
     let parsed = parsed.map_err(|error| config.refusals.push(error)).ok()?;

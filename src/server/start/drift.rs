@@ -39,19 +39,14 @@ impl Drift {
         }
         let machine = NotingMachine::default();
         let loaded = assemble(request, &machine).and_then(|new| new.startable().map(|()| new));
-        let files = machine.files.into_inner();
-        // If the last file was unreadable, the error points to the setting that names it. Report the file instead.
-        let unreadable = files.last().filter(|(_, hash)| hash.is_none()).map(|(path, _)| path.clone());
-        self.files = Some(files);
+        self.files = Some(machine.files.into_inner());
         self.retry_at = loaded.is_err().then(|| Instant::now() + RETRY_AFTER);
         Some(match loaded.map(|new| running.reloaded(&new)) {
             Err(error) => {
                 let place = error.place.map_or("the configuration".to_owned(), |place| place.to_string());
-                let cause = match unreadable {
-                    Some(path) if error.problem.contains(&*path.to_string_lossy()) => {
-                        format!("{} cannot be read", path.display())
-                    }
-                    _ => format!("{place} has an error"),
+                let cause = match error.unreadable_file {
+                    Some(path) => format!("{} cannot be read", path.display()),
+                    None => format!("{place} has an error"),
                 };
                 vec![format!("{cause}, so a reload fails and the server would not start again")]
             }

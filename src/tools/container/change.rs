@@ -71,7 +71,7 @@ pub(super) fn check(links: &[String]) -> Outcome {
     check_access_rules(config.auth.digest_algorithm)?;
     // This pod lacks the servers' volumes and Secrets. So ignore errors that name a missing file, and report only
     // invalid or unsupported values.
-    let mut errors = errors.into_iter().chain(config.refusals).filter(|it| !it.names_unreadable_file);
+    let mut errors = errors.into_iter().chain(config.refusals).filter(|it| it.unreadable_file.is_none());
     errors
         .find(|it| matches!(it.kind, ConfigErrorKind::Value | ConfigErrorKind::Unsupported))
         .map_or(Ok(()), |it| Err(it.into()))
