@@ -79,8 +79,10 @@ const RFC_3339: Format = format_description!(
 /// `mon dec 28 11:09:09`, with which the output of `date` and `zkCli.sh stat` begins.
 const DATE_COMMAND: Format = format_description!(
     version = 2,
-    "[weekday repr:short case_sensitive:false] [month repr:short case_sensitive:false] [day padding:none] \
-     [first [[hour repr:12 padding:none]:[minute]:[second] [period case_sensitive:false]][[hour padding:none]:[minute]:[second]]]"
+    "[first [[weekday case_sensitive:false]][[weekday repr:short case_sensitive:false]]] \
+     [month repr:short case_sensitive:false] [day padding:none] \
+     [first [[hour repr:12 padding:none]:[minute]:[second] [period case_sensitive:false]]\
+     [[hour padding:none]:[minute][optional [:[second][optional [.[subsecond]]]]]]]"
 );
 const ZONE: Format = format_description!(
     version = 2,
@@ -96,6 +98,10 @@ fn parse_time(lower: &str) -> Option<WallMs> {
         OffsetDateTime::try_from(parsed).ok().filter(|_| rest.is_empty())
     };
     let time = read(&[RFC_3339, ZONE]).or_else(|| read(&[DATE_COMMAND, ZONE, YEAR]))?;
+    // The library accepts more than RFC 3339 does.
+    if time.year() < 0 || time.offset().whole_hours().abs() > 23 {
+        return None;
+    }
     Some(WallMs((time.unix_timestamp() * 1000 + i64::from(time.millisecond())).max(0)))
 }
 
@@ -143,12 +149,15 @@ mod tests {
             "1772334000000",
             "Sun Mar  1 03:00:00 UTC 2026",
             "Sun Mar 01 06:00:00 +03 2026",
+            "Sunday Mar 1 03:00 UTC 2026",
+            "Sun Mar 1 03:00:00.000 UTC 2026",
             "Sat Feb 28 11:00:00 PM -04 2026",
             "now",
         ] {
             assert_eq!(parse(text), Ok(Moment::Time(WallMs(NOW))), "{text}");
         }
         assert_eq!(parse("2026-03-01T03:00:00.25Z"), Ok(Moment::Time(WallMs(NOW + 250))));
+        assert!(["-2026-03-01T03:00:00Z", "2026-03-01T03:00:00+24:00"].iter().all(|text| parse(text).is_err()));
     }
 
     #[test]

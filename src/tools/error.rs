@@ -147,7 +147,7 @@ impl CommandError {
     }
 
     fn json(&self) -> Value {
-        let mut object = json!({ "error": self.sentence(), "code": self.code });
+        let mut object = json!({ "ok": false, "error": self.sentence(), "code": self.code });
         let hints = (!self.hints.is_empty()).then(|| self.hints.join("; "));
         let advice = Vec::from_iter(hints.into_iter().chain(self.next_steps.iter().cloned()));
         if !advice.is_empty() {
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn json_has_the_code_once_and_all_advice_in_the_hint() {
         let error = CommandError::new("RK8003", "gone");
-        assert_eq!(error.json().to_string(), r#"{"error":"gone","code":"RK8003"}"#);
+        assert_eq!(error.json().to_string(), r#"{"ok":false,"error":"gone","code":"RK8003"}"#);
         assert_eq!(error.clone().hint("add -f").json()["hint"], "add -f");
         assert_eq!(error.hint("add -f").next_step("Run: x").json()["hint"], "add -f\nRun: x");
     }

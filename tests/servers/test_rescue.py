@@ -541,4 +541,4 @@ def test_the_checks_answer_in_json(operated, tmp_path):
     assert health["ok"] and stop == {"ok": True, "stopping": [2], "in_step": [1, 3]} and verify["znodes"] > 0
     three[1].stop()
     backup.write_bytes(b"junk")
-    assert [(set(it) - {"hint"}, it["code"][:2], "[RK" in it["error"]) for it in answers(1)] == [({"error", "code"}, "RK", False)] * 3
+    assert [(set(it) - {"hint"}, it["code"][:2], "[RK" in it["error"]) for it in answers(1)] == [({"ok", "error", "code"}, "RK", False)] * 3

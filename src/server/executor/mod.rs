@@ -3,7 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `driver.rs` | the loop: each turn feeds the machines and carries out their effects |
-//! | `calls.rs` | what the driver calls on a machine, and the control thread's calls |
+//! | `calls.rs` | the control thread's calls on an executor's machines |
 //! | `engine/` | epoll, io_uring and timers |
 //! | `placement.rs`, `backend.rs` | starts the thread on its CPU; says which engine it got, and why |
 //! | `mailbox.rs` | mail between executors |

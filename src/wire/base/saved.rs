@@ -1,25 +1,34 @@
-//! Decodes the text files that people write: UTF-8, or UTF-16 with a byte order mark, with any line ends.
+//! Decodes the text files that people write: UTF-8 or UTF-16, with any line ends.
 //!
 //! Every file that a person writes is read through this module. Errors never quote the content, which may be secret.
 
 use std::io::{self, BufRead};
 
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 /// Replaces bytes that cannot be decoded. Parsers refuse it outside of comments.
 pub const NO_TEXT: char = char::REPLACEMENT_CHARACTER;
 
+/// The manual allows UTF-16 without a byte order mark. Such a file begins with an ASCII character, and so with a zero.
+fn encoding_of(bytes: &[u8]) -> &'static Encoding {
+    match bytes {
+        [0, 1..=127, ..] => UTF_16BE,
+        [1..=127, 0, ..] => UTF_16LE,
+        _ => Encoding::for_bom(bytes).map_or(UTF_8, |(encoding, _)| encoding),
+    }
+}
+
 /// The text, with `\n` for every kind of line end.
 pub fn text(bytes: &[u8]) -> String {
-    normalize_newlines(&UTF_8.decode(bytes).0)
+    normalize_newlines(&encoding_of(bytes).decode(bytes).0)
 }
 
 /// As [`text`], for Java's properties, whose bytes are ISO-8859-1.
 pub fn latin_text(bytes: &[u8]) -> String {
-    match Encoding::for_bom(bytes) {
-        Some((encoding, _)) if encoding != UTF_8 => text(bytes),
-        mark => normalize_newlines(&encoding_rs::mem::decode_latin1(&bytes[mark.map_or(0, |(_, length)| length)..])),
+    if encoding_of(bytes) != UTF_8 {
+        return text(bytes);
     }
+    normalize_newlines(&encoding_rs::mem::decode_latin1(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)))
 }
 
 /// The text of a file with one value, such as a password, without trailing newlines.
@@ -47,8 +56,7 @@ pub enum ByteOrderMark {
 }
 
 pub fn byte_order_mark(bytes: &[u8]) -> Option<ByteOrderMark> {
-    let (encoding, _) = Encoding::for_bom(bytes)?;
-    Some(if encoding == UTF_8 { ByteOrderMark::Utf8 } else { ByteOrderMark::Utf16 })
+    if encoding_of(bytes) == UTF_8 { Encoding::for_bom(bytes).map(|_| ByteOrderMark::Utf8) } else { Some(ByteOrderMark::Utf16) }
 }
 
 /// A line has bytes that are not UTF-8, or zeros.
@@ -68,13 +76,13 @@ pub fn lines(mut source: impl BufRead) -> impl Iterator<Item = io::Result<String
                 Ok(bytes) => bytes,
                 Err(error) => return Some(Err(error)),
             };
-            let (text, _, had_errors) = UTF_8.decode(&bytes);
+            let (text, _, had_errors) = encoding_of(&bytes).decode(&bytes);
             ahead = Vec::from_iter(normalize_newlines(&text).lines().map(str::to_owned)).into_iter();
             is_damaged = had_errors;
         }
         let text: String = ahead.next()?;
         line += 1;
-        // Several NUL bytes mean UTF-16 without a byte order mark. A pasted value may really contain U+FFFD.
+        // Several NUL bytes mean that UTF-16 was appended. A pasted value may really contain U+FFFD.
         let is_text = text.matches('\0').count() < 2 && !(is_damaged && text.contains(NO_TEXT));
         Some(match is_text || text.trim_start().starts_with('#') {
             true => Ok(text),
@@ -105,8 +113,10 @@ pub fn ways(text: &str) -> Vec<Vec<u8>> {
         for body in [text, text.trim_end_matches('\n')] {
             let plain = body.replace('\n', end);
             let marked = format!("\u{feff}{plain}");
-            all.push(marked.encode_utf16().flat_map(u16::to_le_bytes).collect());
-            all.push(marked.encode_utf16().flat_map(u16::to_be_bytes).collect());
+            for text in [&marked, &plain] {
+                all.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
+                all.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+            }
             all.extend([plain, marked].map(String::into_bytes));
         }
     }

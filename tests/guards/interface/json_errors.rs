@@ -43,7 +43,7 @@ fn assert_fails_with(exit_code: i32, code: &str, command: &str, arguments: &str)
     let error = object["error"].as_str().unwrap();
     assert!(!error.contains("[RK"), "{line}: {error}");
     let keys = BTreeSet::from_iter(object.as_object().unwrap().keys().map(String::as_str).filter(|key| *key != "hint"));
-    assert_eq!(keys, BTreeSet::from(["code", "error"]), "{line}");
+    assert_eq!(keys, BTreeSet::from(["code", "error", "ok"]), "{line}");
     match is_answer {
         true => assert_eq!(stderr, format!("ringkeeper: {error} [{code}]\n")),
         false => assert_eq!(stdout, "", "{line}"),
