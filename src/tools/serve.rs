@@ -12,6 +12,7 @@ use crate::service::{self, RootServer};
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServeArgs {
     /// A zoo.cfg, or the arguments of Apache's standalone server: PORT DATA_DIR [TICK_TIME] [MAX_CLIENT_CNXNS].
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets are for --help")]
     #[arg(num_args = 0..=4, value_name = "ZOO_CFG | PORT DATA_DIR")]
     pub positional: Vec<String>,
 

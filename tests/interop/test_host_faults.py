@@ -164,7 +164,7 @@ def test_each_file_of_the_configuration_fails_in_turn(site):
         (break_it, ["/etc/ringkeeper/jaas.conf"], "jaas.conf", r"jaas.conf:\d+ has an error"),
         (forbid, ["/etc/ringkeeper/access.toml"], "access.toml", "access.toml cannot be read"),
         (break_it, ["/etc/ringkeeper/server.pem", "/etc/ringkeeper/member-ca.pem"], "RK1202", r"files of ssl\.\*.*files of ssl\.quorum"),
-        (delete, ["/etc/ringkeeper/session-secret"], "session-secret", at_line("ringkeeper.sessionSecretFile")),
+        (delete, ["/etc/ringkeeper/session-secret"], "session-secret", "session-secret cannot be read"),
         (delete, [dynamic], "dynamicConfigFile", f"{dynamic} (has an error|cannot be read)"),
         (break_it, ["/etc/ringkeeper/zoo.cfg"], "dataDir is not set", "zoo.cfg has an error"),
     ]:

@@ -2,7 +2,7 @@
 
 use ringkeeper_machines::replica::{self, EnsembleSettings, NoMedia, ReaperSettings, Replica, SnapshotSettings};
 use ringkeeper_machines::shard::{self, Shard};
-use ringkeeper_state::journal::{BatchId, DiskNews};
+use ringkeeper_state::journal::{BatchId, DiskEffect, DiskNews};
 use ringkeeper_state::mail::ToShard;
 use ringkeeper_wire::base::{ConnId, Instant, Now, ShardId, WallMs};
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -183,6 +183,7 @@ impl Rig {
                 match effect.done() {
                     Some(DiskNews::Landed(batch)) => written = Some(batch),
                     Some(news) => self.replica.on_disk(news, self.now, says),
+                    None if matches!(effect, DiskEffect::Measure(_)) => {}
                     None => panic!("nothing is asked of a new disk that it does not answer: {effect:?}"),
                 }
             }
