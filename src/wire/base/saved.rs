@@ -56,7 +56,11 @@ pub enum ByteOrderMark {
 }
 
 pub fn byte_order_mark(bytes: &[u8]) -> Option<ByteOrderMark> {
-    if encoding_of(bytes) == UTF_8 { Encoding::for_bom(bytes).map(|_| ByteOrderMark::Utf8) } else { Some(ByteOrderMark::Utf16) }
+    if encoding_of(bytes) == UTF_8 {
+        Encoding::for_bom(bytes).map(|_| ByteOrderMark::Utf8)
+    } else {
+        Some(ByteOrderMark::Utf16)
+    }
 }
 
 /// A line has bytes that are not UTF-8, or zeros.
