@@ -34,10 +34,7 @@ def change_last_record(body):
     _, kind, status, length = struct.unpack_from(">ibii", body, start)
     rest = body[start + struct.calcsize(">ibii"):]
     text, code = rest[:length], rest[length:]
-    if status == 200:
-        text = change_json(text)
-    else:
-        text = REWORDED.encode()
+    text = change_json(text) if status == 200 else REWORDED.encode()
     record = struct.pack(">bii", kind, status, len(text)) + text + code
     return body[:start] + struct.pack(">i", len(record)) + record
 

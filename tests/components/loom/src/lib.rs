@@ -2,6 +2,7 @@
 //!
 //! Whatever else threads share is somebody else's (`Arc`, `mpsc`, `bytes`), a plain lock (`Board`), or a number that
 //! nothing is concluded from (`JournalActivity`, the acceptor's loads).
+#![allow(dead_code, reason = "the models use only a part of these modules")]
 
 #[path = "../../../../src/server/executor/helper.rs"]
 pub mod helper;
