@@ -51,19 +51,17 @@ pub const MASTER_DIAL_MS: u64 = SYN_RETRY_MS + RETRANSMIT_MS;
 
 // A leader and its voters.
 
-/// How long an elected server waits for a quorum to connect. The wait is short, because the voters may have chosen a
-/// better candidate meanwhile. It starts at 1 s, and doubles with each failed attempt to lead.
-pub fn gather_ms(failed_terms: u32, distance_ms: u64) -> u64 {
-    doubled(SYN_RETRY_MS, failed_terms, 16) + 2 * distance_ms
+/// Lengthens a wait of an election for the failed attempts (rule V4). It doubles with every second failure, so that two
+/// faulty candidates in a row cost no more than twice one.
+pub(crate) fn backed_off_ms(ms: u64, failed_attempts: u32) -> u64 {
+    doubled(ms, failed_attempts / 2, 4)
 }
 
-/// If no quorum has connected to an elected server, it does not stand as a candidate for this long in the next
-/// elections (rule P4). It may be the only server that can lead, so the time stays short.
-pub fn step_back_ms(earlier_failures: u32, distance_ms: u64) -> u64 {
-    doubled(2 * QUIET_MS, earlier_failures, 4) + distance_ms
-}
+/// How long an elected server waits for a quorum to connect, before the back-off and the distance. The wait is short,
+/// because the voters may have chosen a better candidate meanwhile.
+pub(crate) const GATHER_MS: u64 = SYN_RETRY_MS;
 
-/// How long such a server also gives up its `ringkeeper.leaderPriority` (rule P4).
+/// How long a server gives up its `ringkeeper.leaderPriority`, if no quorum has connected to it (rule P2).
 pub fn no_priority_ms(earlier_failures: u32) -> u64 {
     doubled(30_000, earlier_failures, 7)
 }
@@ -72,14 +70,14 @@ pub fn no_priority_ms(earlier_failures: u32) -> u64 {
 pub(crate) const QUORUM_WAIT_MS: u64 = 4 * QUIET_MS;
 /// A learner that is silent for longer, or leaves a proposal unacknowledged for longer, is not in sync.
 pub(crate) const IN_STEP_MS: u64 = 4 * QUIET_MS;
-/// How often a leader checks that it can connect to each voter's ports (rule P5).
+/// How often a leader checks that it can connect to each voter's ports (rule P1).
 pub const PORT_CHECK_INTERVAL_MS: u64 = 10_000;
 /// The timeout of such a check, before the distance is added. Also the interval at which a failed check is repeated.
 pub const PORT_CHECK_MS: u64 = SYN_RETRY_MS + 2 * QUIET_MS;
 
 // The election ports.
 
-/// A candidate withdraws if it has received nothing from a quorum for this long (rule P1).
+/// A candidate withdraws if it has received nothing from a quorum for this long, plus the distance (rule V2).
 pub(crate) const WITHDRAW_AFTER_MS: u64 = 4 * QUIET_MS;
 /// A voter that is silent for this long is asked for its vote. If it has sent nothing in this election, it is asked
 /// after [`QUIET_MS`].

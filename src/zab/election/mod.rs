@@ -17,17 +17,18 @@
 //!   has fallen silent. A voter that is merely slow gets the full wait.
 //! - A server with an empty disk (a [`Newcomer`]) may have lost writes that it acknowledged. So it votes only if the
 //!   whole ensemble is new. A similar rule applies to a server with prepared data (`prepared.rs`).
-//! - A leader need only reach a quorum, and its followers need only reach the leader. A candidate that reaches no
-//!   quorum withdraws (`reach.rs`).
+//! - A leader need only reach a quorum, and its followers need only reach the leader. A server that cannot lead does
+//!   not stand (`candidacy.rs`), and the waits back off (`attempts.rs`). `elections.md` shows why an election ends.
 //!
 //! An [`Election`] exists as long as the server runs. Outside LOOKING it answers the servers that are LOOKING, which is
 //! how a late server finds the leader. `reconfig.rs` covers joiners, and elections during a reconfiguration.
 //! ZK: FastLeaderElection.
 
 mod absence;
+mod attempts;
+mod candidacy;
 mod newcomer;
 mod prepared;
-mod reach;
 mod reconfig;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
+use ringkeeper_wire::marks::mark;
 
 use self::newcomer::Newcomer;
 use self::vote::Ballot;
@@ -93,15 +95,20 @@ pub enum ElectionEffect {
 #[derive(Debug)]
 pub struct Election {
     me: ServerId,
-    /// The list of servers. Only its voters count towards a quorum.
+    /// The active list of servers.
     view: Arc<View>,
+    /// The list that a reconfiguration has proposed. An election needs a quorum of both lists.
+    next_view: Option<Arc<View>>,
     /// The servers that can be elected: the voters of `view`, and the servers that a reconfiguration is adding.
     candidates: Arc<View>,
     is_reconfig_enabled: bool,
     /// This server's log position and its state in a reconfiguration.
     own: reconfig::OwnState,
     /// Which voters this server has received votes from, and whether it has withdrawn as a candidate.
-    candidacy: reach::Candidacy,
+    candidacy: candidacy::Candidacy,
+    attempts: attempts::Attempts,
+    /// The extra time that waits allow for the farthest voter. The caller keeps it up to date.
+    pub distance_ms: u64,
     settings: ElectionSettings,
     /// The text of the view, which is sent with every notification.
     config: String,
@@ -134,7 +141,7 @@ pub struct Election {
     newcomer: Option<Newcomer>,
     /// Set while this server looks with prepared data.
     prepared: Option<prepared::Prepared>,
-    /// For each voter with a worse vote than ours: the vote we last answered, so that we answer it once.
+    /// For each voter with a withdrawn vote, or a worse one than ours: the vote we last answered, so that we answer it once.
     answered_worse: BTreeMap<ServerId, Vote>,
     resend: ResendTimer,
     /// When the wait for a better vote ends. Cleared by a decision, a new proposal, or the loss of the quorum for
@@ -183,9 +190,12 @@ impl Election {
             me,
             candidates: view.clone(),
             view,
+            next_view: None,
             is_reconfig_enabled: false,
             own: reconfig::OwnState::default(),
-            candidacy: reach::Candidacy::default(),
+            candidacy: candidacy::Candidacy::default(),
+            attempts: attempts::Attempts::default(),
+            distance_ms: 0,
             settings,
             config,
             state: PeerState::Looking,
@@ -254,6 +264,7 @@ impl Election {
     ) {
         (self.newcomer, self.has_resigned) = (newcomer, false);
         self.has_repeated_round = false;
+        self.count_failed_attempt(now);
         self.candidacy.begin(now);
         // A voter that was unreachable in the last election may be back. The mesh reports again.
         self.unreachable.clear();
@@ -346,8 +357,8 @@ impl Election {
     /// Encodes `vote`. The marks for "withdrawn" and "prepared" are comment lines in the view's text, which Apache
     /// ignores.
     fn notification(&self, vote: Vote) -> Bytes {
-        let is_withdrawn = self.is_voting() && self.candidacy.has_withdrawn && vote.leader == self.me;
-        let withdrawn = if is_withdrawn { reach::WITHDRAWN_PREFIX } else { "" };
+        let is_withdrawn = self.state == PeerState::Looking && self.candidacy.has_withdrawn && vote.leader == self.me;
+        let withdrawn = if is_withdrawn { candidacy::WITHDRAWN_PREFIX } else { "" };
         let prepared = if self.is_voting() && self.prepared.is_some() { prepared::PREPARED_COMMENT } else { "" };
         Notification {
             state: self.state,
@@ -389,7 +400,7 @@ impl Election {
                 let vote = Vote::of(&notification);
                 let has_better = vote.election_epoch >= self.round
                     && vote.beats(&self.elected, &self.candidates)
-                    && !reach::is_withdrawn(&notification);
+                    && !candidacy::is_withdrawn(&notification);
                 // An elected leader in a later round has given up. It would wait for our vote while we wait for it to
                 // lead.
                 let has_leader_given_up =
@@ -415,17 +426,15 @@ impl Election {
             prepared.on_notification(from, &notification);
             self.vote_if_restored_ensemble(now, out);
         }
-        if !self.candidates.is_voter(notification.leader) {
-            return;
-        }
-        self.record_vote_arrival(from, &notification, now);
+        // A joiner that has found no candidate yet votes for nobody, but it can back this server.
+        self.candidacy.record_vote(from, &notification, now);
         // With this voter, a withdrawn server may reach a quorum, and can then be a candidate again.
         if self.candidacy.has_withdrawn && notification.zxid != Zxid::NONE {
             self.review_candidacy(now, out);
         }
         match notification.state {
             // The calls above may have ended the election.
-            _ if self.state != PeerState::Looking => {}
+            _ if self.state != PeerState::Looking || !self.candidates.is_voter(notification.leader) => {}
             PeerState::Looking => {
                 if let Some(newcomer) = &mut self.newcomer {
                     newcomer.on_vote(from, Vote::of(&notification), &self.view);
@@ -433,8 +442,11 @@ impl Election {
                 }
                 self.on_looking(from, &notification, now, out);
             }
-            PeerState::Following | PeerState::Leading => self.on_non_looking_vote(from, &notification, now, out),
-            PeerState::Observing => {}
+            // An observer counts only if the next view makes it a voter.
+            PeerState::Observing if self.view.is_voter(from) => {}
+            PeerState::Following | PeerState::Leading | PeerState::Observing => {
+                self.on_non_looking_vote(from, &notification, now, out);
+            }
         }
     }
 
@@ -471,7 +483,7 @@ impl Election {
         if vote.election_epoch < self.round {
             return;
         }
-        let is_candidate = !reach::is_withdrawn(notification);
+        let is_candidate = !candidacy::is_withdrawn(notification);
         if vote.election_epoch > self.round {
             self.round = vote.election_epoch;
             self.votes.clear();
@@ -479,7 +491,9 @@ impl Election {
             self.propose(better, now, out);
         } else if is_candidate && self.prefers(&vote, &self.proposal) {
             self.propose(vote, now, out);
-        } else if self.proposal.beats(&vote, &self.candidates) && self.answered_worse.insert(from, vote) != Some(vote) {
+        } else if (!is_candidate || self.proposal.beats(&vote, &self.candidates))
+            && self.answered_worse.insert(from, vote) != Some(vote)
+        {
             // The sender may have missed our broadcast because it was not LOOKING yet. Apache lets it wait for the next
             // one; answering now makes a failover quicker.
             out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.proposal) });
@@ -500,7 +514,7 @@ impl Election {
         } else if !self.settings.waits_always && self.candidates.voters().all(|voter| self.is_vote_final(voter)) {
             self.decide_or_repeat_round(now, out);
         } else if tally == Tally::Changed || self.decide_at.is_none() {
-            self.decide_at = Some(now.plus_ms(self.settings.finalize_wait_ms));
+            self.decide_at = Some(now.plus_ms(self.finalize_wait_ms()));
         }
     }
 
@@ -518,8 +532,18 @@ impl Election {
         }
     }
 
+    /// Whether enough of these votes agree `with` this one. Joining another server that has been elected already needs
+    /// only the active view, because this server's next view may have been dropped since.
     fn has_quorum_for(&self, votes: &BTreeMap<ServerId, Ballot>, with: &Ballot) -> bool {
-        self.view.has_quorum_of(|voter| votes.get(&voter).is_some_and(|ballot| ballot.agrees_with(with)))
+        let agrees = |voter| votes.get(&voter).is_some_and(|ballot| ballot.agrees_with(with));
+        let joins = with.state != PeerState::Looking && with.vote.leader != self.me;
+        if joins { self.view.has_quorum_of(agrees) } else { self.has_leading_quorum(agrees) }
+    }
+
+    /// Rule V1: whether these voters are the quorums that a leader needs for its epoch.
+    fn has_leading_quorum(&self, counts: impl Fn(ServerId) -> bool) -> bool {
+        let lacks_next = self.next_view.as_ref().is_some_and(|next| !next.has_quorum_of(&counts));
+        self.view.has_quorum_of(&counts) && !(lacks_next && mark("an election needs both views"))
     }
 
     /// Ends the round with our proposal. If the proposed leader refuses connections by now, it has died during the
@@ -605,6 +629,7 @@ impl Election {
         // A joiner whose log is longer than the winner's becomes a candidate in the next election.
         self.own.is_ahead_of_elected |= self.own.log_position > (Epoch(vote.peer_epoch), vote.zxid);
         self.elected = vote;
+        self.attempts.is_under_way = true;
         self.newcomer = None;
         self.silent_leader = None;
         self.decide_at = None;
@@ -679,8 +704,8 @@ impl Election {
     /// vote from the leader and all followers (ZK: QuorumPeer.updateElectionVote).
     pub fn on_established(&mut self, epoch: i64) {
         self.elected.peer_epoch = epoch;
-        self.candidacy.has_withdrawn = false;
-        self.candidacy.withdrawal_ms = 0;
+        self.candidacy.on_epoch_begun();
+        self.attempts = attempts::Attempts::default();
         self.own.is_ahead_of_elected = false;
     }
 }

@@ -1,12 +1,12 @@
 //! Elections during a reconfiguration.
 //!
-//! Every notification carries the sender's active view, and a LOOKING server adopts a newer one. A quorum of the active
-//! view elects the leader. A quorum of the next view is needed only later, in the leader's discovery phase.
+//! Every notification carries the sender's active view, and a LOOKING server adopts a newer one. A server that knows
+//! of a next view needs a quorum of both views, for the election as for leading.
 //!
 //! A server that votes only in the next view is a *joiner*. If the leader fails during a reconfiguration, a joiner may
-//! have a longer log than every old voter. The old voters then elect a server that needs the joiner for its quorum, but
-//! must refuse it for being ahead. Apache ZooKeeper is stuck there for ever. In ringkeeper, such a joiner becomes a
-//! candidate in the next election.
+//! have a longer log than every old voter. The elected server then needs the joiner for its quorum, but must refuse it
+//! for being ahead. Apache ZooKeeper is stuck there for ever. In ringkeeper, such a joiner becomes a candidate in the
+//! next election.
 //!
 //! The old voters may not know the joiner, so it sends its own `server.N` line as a comment in its view. That line has
 //! the quorum ports on which the joiner listens now. It switches to the ports of the next view only when that view is
@@ -20,6 +20,7 @@ use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
 
 use super::Election;
+use super::candidacy::WITHDRAWN_PREFIX;
 use crate::{Member, View, Views, Vote};
 
 /// A voter's differing view is compared with ours at most this often.
@@ -61,7 +62,7 @@ impl Election {
     /// Enables reconfiguration, and sets the current views.
     pub fn set_views(&mut self, views: &Views) {
         self.is_reconfig_enabled = true;
-        self.view = views.active.clone();
+        (self.view, self.next_view) = (views.active.clone(), views.next.clone());
         self.config = self.view.to_text();
         self.candidates = self.view.clone();
         views.newest().members.values().filter(|member| !member.observer).for_each(|voter| self.add_candidate(voter));
@@ -77,7 +78,7 @@ impl Election {
         &self.candidates
     }
 
-    /// Makes a joiner eligible as leader. It still counts in no quorum of the election.
+    /// Makes a joiner eligible as leader.
     fn add_candidate(&mut self, joiner: &Member) {
         if !self.candidates.is_voter(joiner.id) && self.candidates.members.len() < CANDIDATES_MAX {
             Arc::make_mut(&mut self.candidates).members.insert(joiner.id, joiner.clone());
@@ -119,7 +120,7 @@ impl Election {
     pub(super) fn admit_announced_joiner(&mut self, from: ServerId, notification: &Notification) {
         let parts = self
             .differing_view_text(notification)
-            .and_then(|text| text.strip_prefix(CANDIDATE_PREFIX)?.split_once('\n'));
+            .and_then(|text| text.trim_start_matches(WITHDRAWN_PREFIX).strip_prefix(CANDIDATE_PREFIX)?.split_once('\n'));
         if let Some((line, config)) = parts
             && config == self.config
             && let Ok(joiner) = Member::parse(line)
@@ -165,6 +166,7 @@ impl Election {
     pub fn appoint(&mut self, leader: ServerId) {
         (self.state, self.has_resigned) = (self.role_under_leader(leader), false);
         self.elected = Vote { leader, ..self.elected };
+        self.attempts.is_under_way = true;
         self.votes.clear();
     }
 

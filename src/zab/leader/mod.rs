@@ -31,6 +31,7 @@ use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::Chunks;
 use ringkeeper_wire::codec::touches::Touches;
+use ringkeeper_wire::marks::mark;
 
 use super::learners::{LearnerLimits, LearnerLink, Learners, LinkStage, MasterEffect};
 use super::sessions::Peers;
@@ -411,13 +412,19 @@ impl Leader {
     }
 
     /// Whether too few voters are connected to establish the epoch. This also applies after `Gathering`, because a
-    /// voter that disconnects returns to the election, and cannot be expected to come back.
+    /// voter that disconnects returns to the election, and cannot be expected to come back. Nor can a voter help whose
+    /// answer to LEADERINFO did not count as a promise.
     fn lacks_voters(&self) -> bool {
         match self.stage {
             LeaderStage::Gathering => true,
             LeaderStage::Established | LeaderStage::Over => false,
             // If the other of two voters is absent, the oracle decides in its place.
-            _ => !self.oracle_decides_commits() && !self.has_quorum_with(|_| true),
+            _ if self.oracle_decides_commits() => false,
+            LeaderStage::Promising | LeaderStage::Acking => !self.has_quorum_with(|link| {
+                let is_spent = link.stage == LinkStage::Promised && !self.promised.contains(&link.server);
+                !(is_spent && mark("a voter without a promise is not waited for"))
+            }),
+            LeaderStage::Adopting | LeaderStage::Synchronizing => !self.has_quorum_with(|_| true),
         }
     }
 

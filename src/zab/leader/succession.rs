@@ -27,7 +27,7 @@ impl Leader {
     }
 
     /// Whether this leader can connect to the voter's ports. If not, the voter is the last choice as successor (rule
-    /// P5).
+    /// P1).
     fn can_connect_to(&self, voter: ServerId) -> bool {
         !(self.undialable.contains(&voter) && mark("a successor can be dialled"))
     }

@@ -1,6 +1,7 @@
 //! Feeds notifications to a single [`Election`], and checks its reactions against Apache ZooKeeper's rules.
 
 mod grid;
+mod liveness;
 mod prepared;
 mod sim;
 
@@ -113,23 +114,6 @@ fn looking_begins_a_round_and_tells_every_voter() {
     assert_eq!((server.election.state(), server.election.vote()), (Looking, mine));
     server.look(8, 1);
     assert_eq!(server.sent()[0].2, vote(2, 8, 2, 1), "each time a new round");
-}
-
-#[test]
-fn a_step_back_ends_with_the_second_epoch_of_a_leader_that_is_behind() {
-    for (leaders_zxid, withdrawn) in [(6, [true, false, false]), (7, [true; 3])] {
-        let mut server = Harness::new(2, view_of(&[1, 2, 3], &[]));
-        server.election.step_back(500);
-        let seen = [1, 2, 3].map(|round| {
-            server.look(7, 1);
-            server.receive(1, notification_of(Following, 3, leaders_zxid, round, 1));
-            server.receive(3, notification_of(Leading, 3, leaders_zxid, round, 1));
-            assert_eq!(server.election.state(), Following);
-            server.election.on_epoch_accepted();
-            server.election.candidacy.has_withdrawn
-        });
-        assert_eq!(seen, withdrawn, "the leader has zxid {leaders_zxid}");
-    }
 }
 
 #[test]

@@ -7,7 +7,6 @@ use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::marks::mark;
 
 use super::data::DataState;
-use super::stalls::pause_after_slow_term_ms;
 use crate::replica::EnsembleSettings;
 use crate::replica::core::{Core, SpacePolicy, SpaceWait};
 use crate::replica::member::Member;
@@ -28,10 +27,7 @@ impl Member {
         // Followers can commit without the leader's disk. That disk is needed only to start an epoch, to synchronize
         // learners from the journal, and for some reconfigurations.
         let Role::Leading(leader) = &self.role else { return };
-        if !leader.is_established() && self.stalls.is_too_slow_to_lead(leader, &self.ensemble.settings) {
-            self.stalls.on_term_given_up();
-            let pause_ms = pause_after_slow_term_ms(&self.ensemble.settings);
-            self.ensemble.voting.pause_until(cx.now.mono.plus_ms(pause_ms));
+        if !leader.is_established() && self.stalls.is_too_slow_to_lead(leader, self.ensemble.voting.election()) {
             return self
                 .leave_role(RoleExit::holding_clients("this server's disk is too slow to write the new epoch"), cx);
         }

@@ -3,24 +3,15 @@
 
 use ringkeeper_wire::base::Instant;
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::Leader;
 use ringkeeper_zab::detector::timers::OWN_PAUSE_MS;
+use ringkeeper_zab::{Election, Leader};
 
 use super::epochs::EpochFiles;
-use crate::replica::EnsembleSettings;
 use crate::replica::core::SpaceWait;
 use crate::replica::member::events::Context;
-use crate::replica::member::learner::dialling::TRIES_MAX;
 
 /// A disk that has not answered for this long is stalled.
 pub(crate) const STALL_MS: u64 = 1_000;
-
-/// A server that gave up a term because of its disk stays out of elections until its followers have stopped trying to
-/// connect, and then for this much longer.
-const EXTRA_ELECTION_PAUSE_MS: u64 = 500;
-
-/// How often the timeout for writing an epoch file may double.
-const DOUBLINGS_MAX: u32 = 16;
 
 const WARN_EVERY_MS: u64 = 5_000;
 
@@ -30,9 +21,6 @@ pub(crate) struct DiskStalls {
     journal_wait_ms: u64,
     /// The same for epoch files and lists of servers.
     file_wait_ms: u64,
-    /// The terms given up for a slow disk since the last epoch started. Each doubles the timeout, in case all disks are
-    /// slow.
-    terms_given_up: u32,
     last_tick: Instant,
 }
 
@@ -51,10 +39,6 @@ impl DiskStalls {
 
     pub(crate) fn on_file_written(&mut self) {
         self.file_wait_ms = 0;
-    }
-
-    pub(crate) fn on_epoch_begun(&mut self) {
-        self.terms_given_up = 0;
     }
 
     /// Returns the milliseconds since the last tick that count as waiting. `state`: the role's name, for the log.
@@ -86,49 +70,10 @@ impl DiskStalls {
         elapsed_ms
     }
 
-    /// Whether a leader that is not established yet should leave the term to a server with a faster disk.
-    pub(super) fn is_too_slow_to_lead(&self, leader: &Leader, settings: &EnsembleSettings) -> bool {
-        if !self.is_epoch_file_late(settings) {
-            return false;
-        }
+    /// Rule V6: whether a leader that is not established yet should leave the term to a server with a faster disk.
+    pub(super) fn is_too_slow_to_lead(&self, leader: &Leader, election: &Election) -> bool {
         // Resigning helps only if a quorum of other voters wrote their epoch files at least twice as fast.
-        let are_others_slow_too = !leader.has_faster_quorum(self.file_wait_ms) && mark("no quorum has faster disks");
-        !are_others_slow_too
+        let are_others_slow_too = || !leader.has_faster_quorum(self.file_wait_ms) && mark("no quorum has faster disks");
+        self.file_wait_ms > election.backed_off_ms(STALL_MS) && !are_others_slow_too()
     }
-
-    fn is_epoch_file_late(&self, settings: &EnsembleSettings) -> bool {
-        let backoff = 2_u64.pow(self.terms_given_up.min(DOUBLINGS_MAX));
-        if self.file_wait_ms > STALL_MS * backoff {
-            return true;
-        }
-        // `initLimit` may be shorter than `STALL_MS`. The term would then time out without the disk being blamed, and
-        // this server would be elected again. So also give up at two thirds of `initLimit`. This limit doubles too, so
-        // it lets later terms use all of `initLimit`.
-        let most_of_init_limit_ms = settings.init_ms() * 2 / 3;
-        self.file_wait_ms > most_of_init_limit_ms.saturating_mul(backoff)
-            && mark("a slow leader gives up before initLimit")
-    }
-
-    pub(super) fn on_term_given_up(&mut self) {
-        self.terms_given_up += 1;
-    }
-}
-
-/// How long a server that was too slow to lead stays out of elections, so that a faster one wins.
-pub(super) fn pause_after_slow_term_ms(settings: &EnsembleSettings) -> u64 {
-    // Its followers vote again only after their connection attempts have run out or timed out.
-    let all_attempts_ms = u64::from(TRIES_MAX) * settings.timeouts.leader_connect_delay_ms;
-    let pause_ms = all_attempts_ms.min(settings.connect_timeout_ms()) + EXTRA_ELECTION_PAUSE_MS;
-
-    // The next winner may have a slow disk too. With five voters, two can be slow while the other three are a quorum.
-    // So stay out for one more failed term, or the two could take turns forever. With seven voters, stay out for two
-    // more.
-    let voter_count = settings.view.voters().count() as u64;
-    let largest_minority = voter_count.saturating_sub(1) / 2;
-    let other_slow_voters = largest_minority.saturating_sub(1);
-    if other_slow_voters > 0 && mark("a slow server waits for a whole minority") {
-        let failed_term_ms = STALL_MS + pause_ms;
-        return pause_ms + other_slow_voters * failed_term_ms;
-    }
-    pause_ms
 }

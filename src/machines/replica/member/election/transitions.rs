@@ -45,7 +45,6 @@ impl Member {
         self.ensemble.voting.on_epoch_begun(epoch);
         self.ensemble.connector.on_epoch_begun();
         self.ensemble.commits.on_epoch_begun(epoch, matches!(self.role, Role::Leading(_)), cx);
-        self.stalls.on_epoch_begun();
         self.learner_sync.on_epoch_begun();
         self.diagnostics.on_epoch_begun(epoch, self.ensemble.voting.leader(), &self.role, cx);
         self.clients.carry_hold_into(epoch, &mut self.epoch_change, cx);

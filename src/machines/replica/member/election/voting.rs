@@ -14,7 +14,6 @@ use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::detector::timers;
 use ringkeeper_zab::{Election, Learners, LinkIds, Mesh, View, Views};
 
 use super::credentials::Credentials;
@@ -57,8 +56,6 @@ pub(crate) struct Voting {
     looking_since: Instant,
     /// How long the last election took.
     took_ms: u64,
-    /// The number of terms started since this server was last in an epoch. Each doubles the wait for a quorum.
-    failed_terms: u32,
     /// This server does not look for a leader before this.
     paused_until: Instant,
     /// The rate limit for attempts to take a role. Each lost role adds [`ATTEMPT_INTERVAL_MS`] to this time. Attempts
@@ -84,7 +81,6 @@ impl Voting {
             appointed_leader: None,
             looking_since: now,
             took_ms: 0,
-            failed_terms: 0,
             paused_until: now,
             rate_limit_horizon: now,
             digest_mismatches: BTreeMap::new(),
@@ -165,6 +161,7 @@ impl Voting {
     }
 
     pub(crate) fn tick_election(&mut self, cx: &mut Context<'_>) {
+        self.election.distance_ms = self.mesh.distance_ms();
         cx.steps.election(|out| self.election.on_tick(cx.now.mono, out));
     }
 
@@ -184,34 +181,8 @@ impl Voting {
         tracing::info!(leader = %leader, took_ms = self.took_ms, "elected");
     }
 
-    /// This server begins to lead. Returns how long it waits for a quorum, in milliseconds.
-    pub(crate) fn begin_term(&mut self) -> u64 {
-        // The wait grows with the failed terms, and with the network latency to the other voters.
-        let gather_ms = timers::gather_ms(self.failed_terms, self.mesh.distance_ms());
-        self.failed_terms += 1; // It counts as failed until its epoch begins.
-        gather_ms
-    }
-
-    /// Rule P4 (`zab/links.md`): if no quorum connected to an elected server, that server is not a candidate for
-    /// a while.
-    pub(crate) fn step_back(&mut self) {
-        let ms = timers::step_back_ms(self.failed_terms.saturating_sub(1), self.mesh.distance_ms());
-        tracing::info!(
-            ms,
-            "no quorum has connected to this server's quorum port, so this server lets other \
-             candidates go first in the next election; check that the port is reachable"
-        );
-        self.election.step_back(ms);
-    }
-
-    /// This server accepts the epoch that its leader proposes.
-    pub(crate) fn on_epoch_accepted(&mut self) {
-        self.election.on_epoch_accepted();
-    }
-
     pub(crate) fn on_epoch_begun(&mut self, epoch: Epoch) {
         self.election.on_established(epoch.0);
-        self.failed_terms = 0;
         self.digest_mismatches.clear();
         self.forget_outdated_leaders();
     }

@@ -42,7 +42,7 @@ impl Priority {
     /// reaches, so that the leader can check that a handover would exclude no follower.
     pub(crate) fn claim(&mut self, requests: &mut LeaseRequests, ensemble: &mut Ensemble, cx: &mut Context<'_>) {
         let now = cx.now.mono;
-        let is_suspended = || now < self.suspended_until && mark("a priority steps back");
+        let is_suspended = || now < self.suspended_until && mark("a priority is suspended");
         let abstains = self.is_waived || is_suspended();
         requests.priority = if abstains { 0 } else { self.configured };
         if requests.priority == 0 || ensemble.settings.observer {
@@ -57,9 +57,9 @@ impl Priority {
         requests.reached_voters = reached.count().try_into().unwrap_or(u8::MAX);
     }
 
-    /// Rule P4: if no quorum connected to this member as leader, it claims no priority for a time that doubles with
+    /// Rule P2: if no quorum connected to this member as leader, it claims no priority for a time that doubles with
     /// each failure.
-    pub(crate) fn step_back(&mut self, now: Instant) {
+    pub(crate) fn suspend(&mut self, now: Instant) {
         self.suspended_until = now.plus_ms(timers::no_priority_ms(self.terms_without_quorum));
         self.terms_without_quorum = self.terms_without_quorum.saturating_add(1);
     }

@@ -1,5 +1,5 @@
 //! The leader periodically test-connects to the quorum and election ports of each voter that runs ringkeeper
-//! (`zab/links.md`, rule P5). A follower only makes outbound connections, so a firewall in front of it would otherwise
+//! (`zab/links.md`, rule P1). A follower only makes outbound connections, so a firewall in front of it would otherwise
 //! go unnoticed until that follower is elected. A check sends no data.
 
 use std::collections::BTreeMap;

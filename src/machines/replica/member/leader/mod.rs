@@ -60,8 +60,7 @@ impl Member {
             me: settings.me,
             by: self.ensemble.voting.election().electors(),
             epoch_wait_ms_max: settings.epoch_wait_ms_max,
-            // How long to wait for a quorum to connect.
-            gather_ms_max: self.ensemble.voting.begin_term(),
+            gather_ms_max: self.ensemble.voting.election().gather_ms(),
             accepted,
             announced: self.epoch_change.announced().map(|epoch| epoch.0),
             current: self.data.epochs.current().0,
@@ -111,10 +110,12 @@ impl Member {
             LeaderEffect::AskOracle => cx.out.peer.push(PeerEffect::AskOracle),
             LeaderEffect::Disloyal => cx.core.telemetry.metrics.count(Counter::QuitLeadingDueToDisloyalVoter),
             LeaderEffect::Abdicate { why } => {
-                // Rule P4: no quorum has connected, so the next election should choose another server.
-                if leader.was_unattended() && mark("a leader without followers steps back") {
-                    self.ensemble.voting.step_back();
-                    self.priority.step_back(cx.now.mono);
+                if leader.was_unattended() {
+                    tracing::info!(
+                        "no quorum has connected to this server's quorum port, so this server lets other \
+                         candidates go first in the next election; check that the port is reachable"
+                    );
+                    self.priority.suspend(cx.now.mono);
                 }
                 self.leave_role(RoleExit::holding_clients(why), cx);
             }

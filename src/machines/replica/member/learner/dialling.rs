@@ -20,7 +20,7 @@ use crate::replica::member::links::{LinkKind, Links};
 use crate::replica::{Effects, EnsembleSettings, PeerEffect};
 
 /// How often one attempt to follow may dial, before the server looks for a leader anew.
-pub(crate) const TRIES_MAX: u32 = 5;
+const TRIES_MAX: u32 = 5;
 
 /// The connection state that a learner keeps from one link to the next.
 pub(crate) struct Connector {

@@ -112,11 +112,6 @@ impl Member {
         }
     }
 
-    fn accept_epoch(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
-        self.ensemble.voting.on_epoch_accepted();
-        self.data.epochs.write(EpochFile::Accepted, epoch, cx.out);
-    }
-
     #[inline]
     pub(super) fn on_learner_effect(&mut self, effect: LearnerEffect, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let Member { role: Role::Following(following), ensemble, clients, learner_sync, .. } = self else {
@@ -127,7 +122,7 @@ impl Member {
             LearnerEffect::Send { bytes } => following.connection.send(bytes, cx.out),
 
             // Discovery and synchronization.
-            LearnerEffect::Promise { epoch } => self.accept_epoch(Epoch(epoch), cx),
+            LearnerEffect::Promise { epoch } => self.data.epochs.write(EpochFile::Accepted, Epoch(epoch), cx.out),
             LearnerEffect::Diff => handler.on_diff(cx),
             LearnerEffect::Truncate { to } => handler.on_trunc_packet(to, cx)?,
             // During a rejoin, the same leader repeats proposals that this follower has logged already.
