@@ -5,8 +5,8 @@
 //! clock, because the replica may be stalled.
 //!
 //! When a lease ends for lack of a quorum, the shard first withholds the connection's output. To the client, the
-//! server seems paused. A new lease releases the output. Otherwise the shard closes the connection while a third of the
-//! session timeout is left for finding another member.
+//! server seems paused. A new lease releases the output. Otherwise the shard closes the connection about when a client
+//! library would give up, which leaves a third of the session timeout for finding another member.
 //!
 //! Client libraries treat any packet as proof that they are connected. So a quiet client gets no watch event until it
 //! sends a packet, and a reply to it touches its session. This also applies on a standalone server (`zab/sessions.md`,
@@ -24,9 +24,8 @@ use crate::shard::{Close, Effects, Settings, Shard, schedule_send};
 /// until its session expires, as in ZooKeeper.
 const STALE_MS: u64 = 400;
 
-/// The minimum time that a client is left for reconnecting. The Java client sleeps for up to a second before each
-/// attempt, and its first attempt may fail.
-const RECONNECT_MS: i32 = 3_000;
+/// After a pause of its own thread, the shard waits this long for a new lease before it closes a connection.
+const AFTER_PAUSE_MS: u64 = 400;
 
 #[derive(Default)]
 pub(crate) struct Liveness {
@@ -41,6 +40,8 @@ pub(crate) struct Liveness {
     withheld: Vec<ConnId>,
     /// The deadline for the next tick. If it passes, the shard assumes that its thread was paused.
     tick_due: Instant,
+    /// When the last such pause ended.
+    resumed_at: Instant,
 }
 
 /// The sessions that were touched since the last report to the replica, and when.
@@ -134,14 +135,13 @@ impl ConnLease {
         now >= self.valid_until
     }
 
-    /// When to stop withholding output and close the connection. That leaves the client a third of its timeout, and at
-    /// least `RECONNECT_MS`, to reach another member. With a timeout of 30 s, it is about 20 s after the last
-    /// confirmation.
-    fn close_deadline(&self, lease: &Lease, timeout_ms: i32) -> Instant {
-        Lease::life(
-            self.last_confirmed_touch(lease).min(lease.led),
-            timeout_ms.saturating_sub(RECONNECT_MS.max(timeout_ms / 3)),
-        )
+    /// When to stop withholding output and close the connection (rule L9): two thirds of the timeout after the lease was
+    /// last renewed. No connection stays beyond rule L1, because its session may have expired, and must not be touched.
+    fn close_deadline(&self, lease: &Lease, resumed_at: Instant, timeout_ms: i32) -> Instant {
+        let patience_end = Lease::life(lease.led.min(lease.reported), timeout_ms - timeout_ms / 3);
+        let is_lease_coming = resumed_at > lease.led && mark("a lease is awaited after a pause");
+        let deadline = if is_lease_coming { patience_end.max(resumed_at.plus_ms(AFTER_PAUSE_MS)) } else { patience_end };
+        deadline.min(Lease::life(self.last_confirmed_touch(lease), timeout_ms))
     }
 }
 
@@ -230,7 +230,7 @@ impl Liveness {
             self.release_output(c, now.mono, out);
             return false;
         }
-        if now.mono < conn_lease.close_deadline(lease, c.timeout_ms) && withhold(c, &mut self.withheld) {
+        if now.mono < conn_lease.close_deadline(lease, self.resumed_at, c.timeout_ms) && withhold(c, &mut self.withheld) {
             return false;
         }
         let has_output = c.has_unsent();
@@ -349,6 +349,9 @@ impl Liveness {
 
     #[cold]
     fn withhold_overdue(&mut self, clients: &mut Clients, now: Instant) {
+        if now.millis_since(self.tick_due) > AFTER_PAUSE_MS {
+            self.resumed_at = now;
+        }
         self.tick_due = now.plus_ms(2 * Shard::TICK_MS);
         for c in clients.conns.iter_mut().filter(|c| c.phase == Phase::Live) {
             if let (Some(lease), Some(conn_lease)) = (&self.lease, &mut c.lease)
