@@ -127,9 +127,9 @@ impl Leader {
         self.lease.relays_touches = true;
     }
 
-    /// Takes the received summaries of touches. The link is `Some` if the sender votes.
+    /// Takes the received summaries of touches.
     #[inline]
-    pub fn take_summaries(&mut self) -> Vec<(ServerId, Option<LinkId>, Touches)> {
+    pub fn take_summaries(&mut self) -> Vec<(ServerId, Touches)> {
         std::mem::take(&mut self.summaries)
     }
 

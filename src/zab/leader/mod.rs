@@ -228,7 +228,7 @@ pub struct Leader {
     pub(crate) peers: Peers,
     /// The summaries of session activity in the last bytes from a learner. Each [`Leader::on_bytes`] clears them. See
     /// [`Leader::take_summaries`].
-    summaries: Vec<(ServerId, Option<LinkId>, Touches)>,
+    summaries: Vec<(ServerId, Touches)>,
     /// The exchange with the oracle.
     oracle: oracle::Oracle,
     /// The term has ended because no quorum has connected.

@@ -7,6 +7,7 @@ use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::codec::succession;
 use ringkeeper_wire::codec::touches::{TOUCHES, Touches};
+use ringkeeper_wire::marks::mark;
 
 use super::{Leader, LeaderEffect};
 use crate::learners::{LearnerFault, LinkStage};
@@ -79,9 +80,12 @@ impl Leader {
                 out.push(LeaderEffect::Prepared { successor: learner.server });
             }
             // The learner's table of each session's last activity.
-            TOUCHES if learner.stage == LinkStage::Live && self.views.lists(learner.server) => {
+            TOUCHES if learner.stage == LinkStage::Live => {
                 let summary = Touches::decode(packet.data.as_deref().unwrap_or_default())?;
-                self.summaries.push((learner.server, learner.votes.then_some(link), summary));
+                learner.takes_relays |= summary.end.is_some() && (learner.votes || mark("a later voter gets relays"));
+                if self.views.lists(learner.server) {
+                    self.summaries.push((learner.server, summary));
+                }
             }
             // Pings from before the epoch was established carry a zxid of an earlier one. They are not counted, because
             // not every learner answers them.

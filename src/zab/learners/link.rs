@@ -86,6 +86,8 @@ pub(crate) struct LearnerLink {
     pub observes: bool,
     /// The learner's ACK of UPTODATE showed that it runs ringkeeper, so it supports handovers (`codec::succession`).
     pub is_ringkeeper: bool,
+    /// It has sent its summary of touches. A learner ignores the relays that come earlier.
+    pub takes_relays: bool,
     /// Its FOLLOWERINFO had ringkeeper's extra fields. Unlike `is_ringkeeper`, this is known before synchronization.
     pub is_stamped: bool,
     /// Set if the learner kept its clients while it reconnected. Proposals up to this zxid may be requests of those
@@ -173,6 +175,7 @@ impl LearnerLink {
             votes: false,
             observes: false,
             is_ringkeeper: false,
+            takes_relays: false,
             is_stamped: false,
             held_requests_zxid: None,
             leader_info_sent_at: now,

@@ -155,6 +155,7 @@ impl Learners {
     /// Sends the relays that are due, and returns whether there were any. If relays are delaying a voter's pings, that
     /// voter instead gets a notice that its relays are paused.
     pub fn relay_touches(&mut self, record: &mut TouchRecord, now: Instant, out: &mut Vec<MasterEffect>) -> bool {
+        self.iter().filter(|(_, link)| link.votes && link.takes_relays).for_each(|(link, _)| record.relay_to(link));
         let relays = record.take_relays(|link| self.has(link), now);
         for (link, relay) in &relays {
             let mut packets = relay.to_packets();

@@ -232,15 +232,19 @@ impl TouchRecord {
         self.term = None;
     }
 
-    /// Merges a part of a learner's summary. `voter` is the learner's link if it votes. After the last part, that link
-    /// starts to get relays.
-    pub fn on_summary(&mut self, from: ServerId, voter: Option<LinkId>, summary: &Touches, now: Instant) {
+    /// Merges a part of a learner's summary.
+    pub fn on_summary(&mut self, from: ServerId, summary: &Touches, now: Instant) {
         self.merge_all(summary, now);
         let (Some(term), Some(end)) = (&mut self.term, &summary.end) else { return };
         let contacts = end.contacts.iter().map(|(server, age_ms)| (*server, time_from_age(*age_ms, now))).collect();
         let complete_at = end.complete_age_ms.map(|age_ms| time_from_age(age_ms, now));
         term.summaries.insert(from, Coverage { complete_at, contacts });
-        voter.into_iter().for_each(|link| _ = term.voters.entry(link).or_default());
+    }
+
+    /// This link gets relays until it closes. They do not end with its vote, because its record would still look
+    /// complete if it got the vote back.
+    pub fn relay_to(&mut self, link: LinkId) {
+        self.term.iter_mut().for_each(|term| _ = term.voters.entry(link).or_default());
     }
 
     /// Call at each tick of the leader. Makes the record complete as soon as possible, and then keeps it complete.
@@ -439,7 +443,8 @@ mod tests {
         let (link, at) = (LinkId(1), |ms| Instant(0).plus_ms(ms));
         let [mut leader, mut voter] = [1, 2].map(|id| TouchRecord::new(ServerId(id), at(0)));
         leader.begin_term(at(0));
-        leader.on_summary(ServerId(2), Some(link), &voter.summary(at(0)), at(0));
+        leader.on_summary(ServerId(2), &voter.summary(at(0)), at(0));
+        leader.relay_to(link);
         leader.coverage.complete_at = Some(0);
         (-500..500).for_each(|session| leader.touch(SessionId(session), 4_000, at(0)));
         (0..2).for_each(|_| voter.on_relay(&leader.pause_relays(link, at(0)), at(0), at(0)));

@@ -60,7 +60,8 @@ impl Bound {
         for &follower in &followers {
             s.records[follower].on_joining();
             let summary = s.records[follower].summary(s.now);
-            s.records[leader].on_summary(id(follower), Some(LinkId(follower as u64)), &summary, s.now);
+            s.records[leader].on_summary(id(follower), &summary, s.now);
+            s.records[leader].relay_to(LinkId(follower as u64));
         }
         let end = s.now.plus_ms(self.epoch_ms);
         loop {

@@ -274,7 +274,8 @@ impl LiveClient {
                 if !self.has(Rule::SummaryHasTouches) {
                     summary.sessions.clear();
                 }
-                s.members[leader].record.on_summary(id(follower), Some(LinkId(follower as u64)), &summary, s.now);
+                s.members[leader].record.on_summary(id(follower), &summary, s.now);
+                s.members[leader].record.relay_to(LinkId(follower as u64));
                 s.members[follower].has_sent_summary = true;
             }
         }

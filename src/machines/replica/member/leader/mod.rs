@@ -257,8 +257,8 @@ impl Master<'_> {
                 clients.expiry.reporter = Some(link);
                 cx.steps.leader(|out| leader.on_bytes(link, bytes, now, out));
                 // A summary tells a new leader when each session was last touched under earlier leaders.
-                for (from, voter, summary) in leader.take_summaries() {
-                    clients.leases.touches.on_summary(from, voter, &summary, now);
+                for (from, summary) in leader.take_summaries() {
+                    clients.leases.touches.on_summary(from, &summary, now);
                 }
                 cx.steps.count_acks();
             }
