@@ -12,9 +12,11 @@
 //! answer would follow the write's. The leader read both in order. So once the write is committed, this member has
 //! everything that preceded the `sync`. It therefore answers the `sync` itself, just before the write.
 
+use std::collections::BTreeSet;
+
 use ringkeeper_state::mail::metrics::Extra;
-use ringkeeper_state::mail::{AnswerKind, Service};
-use ringkeeper_wire::base::{Epoch, Instant, Zxid};
+use ringkeeper_state::mail::{AnswerKind, Service, Submit};
+use ringkeeper_wire::base::{Epoch, Instant, Origin, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::detector::timers;
@@ -22,7 +24,7 @@ use ringkeeper_zab::sessions::{Ability, Hold};
 
 use super::Clients;
 use super::queue::Queued;
-use super::requests::{State, is_barrier};
+use super::requests::{Request, State, is_barrier};
 use crate::replica::core::Core;
 use crate::replica::member::Member;
 use crate::replica::member::ensemble::Ensemble;
@@ -100,7 +102,10 @@ impl Member {
         }
         // Rule O5: resubmit the requests that are not in the leader's log, in order, before those queued during the
         // hold.
-        let (unanswered, closed) = self.clients.requests.take_unanswered();
+        let (unanswered, mut closed) = self.clients.requests.take_unanswered();
+        if !is_planned && epoch > hold.lost {
+            self.clients.close_twice_lost(&unanswered, &mut closed, cx);
+        }
         self.clients.queued.splice(..0, unanswered.into_iter().filter_map(Queued::of));
         self.submit_queued(closed, cx);
         // A leader resubmits the barriers now. A learner does so at its first lease.
@@ -111,6 +116,34 @@ impl Member {
 }
 
 impl Clients {
+    /// Rule O10: closes the connections whose `unanswered` writes were already resubmitted to the leader that is now
+    /// lost, and adds them to `closed`.
+    fn close_twice_lost(&mut self, unanswered: &[Request], closed: &mut BTreeSet<Origin>, cx: &mut Context<'_>) {
+        let lost_before = std::mem::take(&mut self.resubmitted);
+        for request in unanswered {
+            let &Request::Write(Submit { origin, session, xid, op, .. }, _) = request else { continue };
+            // These have a fixed cost.
+            if matches!(op, OpCode::CreateSession | OpCode::CloseSession) {
+                continue;
+            }
+            self.resubmitted.insert((origin, xid));
+            if lost_before.contains(&(origin, xid)) && mark("no write is sent to a third leader") && closed.insert(origin) {
+                if let Some(left_out) = cx.core.telemetry.log_throttle.allow(cx.now.mono) {
+                    tracing::warn!(
+                        code = "RK3105", %session, ?op, left_out,
+                        "two leaders were lost before they answered this client's write: closing its connection"
+                    );
+                }
+                // Later writes that are still in the mailbox must be refused too.
+                self.local.release(session, origin);
+                if cx.core.sessions.connection_of(session) == Some(origin) {
+                    cx.core.sessions.table.set_owner(session, None);
+                }
+                cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
+            }
+        }
+    }
+
     /// The first epoch in which a learner's clients may continue after this link; `None` if they must be disconnected.
     fn first_epoch_for_learner(&self, following: &Following, ensemble: &Ensemble, core: &Core) -> Option<Epoch> {
         let ability = ensemble.leader_ability(&following.learner);

@@ -14,9 +14,11 @@ mod routing;
 pub(super) mod sessions;
 mod shutdown;
 
+use std::collections::BTreeSet;
+
 use ringkeeper_state::mail::{Service, ToShard};
 use ringkeeper_state::session::LocalSessions;
-use ringkeeper_wire::base::{Instant, ServerId, SessionId, ShardId};
+use ringkeeper_wire::base::{Instant, Origin, ServerId, SessionId, ShardId, Xid};
 use ringkeeper_zab::sessions::Hold;
 use ringkeeper_zab::{Leader, View};
 
@@ -50,6 +52,8 @@ pub(crate) struct Clients {
     pub hold: Option<Hold>,
     /// The requests that wait for a leader, oldest first. No new request may pass them.
     pub queued: Vec<Queued>,
+    /// The writes that were resubmitted when the last leader was lost.
+    resubmitted: BTreeSet<(Origin, Xid)>,
     me: ServerId,
     /// Which clients the shards serve. `Everybody` implies that this member is in an epoch, or that `hold` is set.
     service: Service,
@@ -72,6 +76,7 @@ impl Clients {
             barriers: Barriers::default(),
             hold: None,
             queued: Vec::new(),
+            resubmitted: BTreeSet::new(),
             me: settings.me,
             service: Service::Nobody,
             has_keeper_writes: false,
