@@ -17,7 +17,7 @@ use ringkeeper_wire::codec::extension::announced;
 use ringkeeper_wire::codec::request::{MultiOp, RawAcl, Request};
 use ringkeeper_wire::codec::txn::Txn;
 
-use crate::tree::acl::{normalise, permits};
+use crate::tree::acl::{Verdicts, normalise, permits};
 use crate::tree::auth::AuthRules;
 use crate::tree::{AclId, Node, Tree, ZnodeKind};
 
@@ -41,6 +41,8 @@ pub struct Prep<'j> {
     pub ephemerals: Result<(), ErrorCode>,
     /// TTL znodes are refused although the rules allow them, because a member might not keep them.
     pub withholds_ttl: bool,
+    /// Shared by the operations of a multi.
+    pub verdicts: Option<&'j Verdicts>,
 }
 
 impl Prep<'_> {
@@ -154,7 +156,11 @@ impl Prep<'_> {
     }
 
     fn require(&self, node: &Node<'_>, perms: i32) -> Result<(), ErrorCode> {
-        if node.acl_id() == AclId::OPEN || permits(node.acl(), self.ids, perms, &self.rules.auth) {
+        let is_permitted = || match self.verdicts {
+            Some(verdicts) => verdicts.permits((node.acl_id(), node.acl()), self.ids, perms, &self.rules.auth),
+            None => permits(node.acl(), self.ids, perms, &self.rules.auth),
+        };
+        if node.acl_id() == AclId::OPEN || is_permitted() {
             Ok(())
         } else {
             Err(ErrorCode::NoAuth)

@@ -1,17 +1,24 @@
 //! ACL lists: checking permissions, normalising a client's list, and redacting a reply (parity 6.1, 6.2).
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_wire::base::acl_names::{is_sasl_name, is_x509_name};
 use ringkeeper_wire::base::{Acl, ErrorCode, Id, OPEN_ACL, limits};
 use ringkeeper_wire::codec::request::RawAcl;
 
 use super::auth::{AuthRules, is_digest_id, sasl_matches};
-use super::ip;
+use super::{AclId, ip};
 
 /// The scheme of the super user, who is allowed everything.
 pub const SUPER: &str = "super";
+
+/// For up to this many identities, the list is scanned once for each.
+const SCANNED_IDS_MAX: usize = 8;
+
+/// A check with at most this many comparisons is cheaper than remembering its result.
+pub const UNCACHED_COMPARISONS_MAX: usize = 16;
 
 fn is_world(id: &Id) -> bool {
     &*id.scheme == "world" && &*id.id == "anyone"
@@ -27,17 +34,45 @@ pub fn permits(list: &[Acl], ids: &[Id], wanted: i32, rules: &AuthRules) -> bool
     let granting = || list.iter().filter(|acl| acl.perms & wanted != 0).map(|acl| &acl.id);
     granting().any(is_world)
         || ids.iter().any(|id| &*id.scheme == SUPER)
+        || ids.len() > SCANNED_IDS_MAX && rules.digest_enabled && {
+            // Only digest logins can be many. One pass over the list serves them all.
+            let logins = BTreeSet::from_iter(ids.iter().filter(|id| &*id.scheme == "digest").map(|id| &id.id));
+            granting().any(|entry| &*entry.scheme == "digest" && logins.contains(&entry.id))
+        }
         || ids.iter().any(|id| {
             // Each scheme compares ids in its own way. An unknown scheme never matches.
             let mut same_scheme = granting().filter(|entry| entry.scheme == id.scheme);
             match &*id.scheme {
                 "ip" => ip::Caller::new(&id.id).is_some_and(|caller| same_scheme.any(|entry| caller.is_in(&entry.id))),
+                "digest" if ids.len() > SCANNED_IDS_MAX => false,
                 "digest" => rules.digest_enabled && same_scheme.any(|entry| entry.id == id.id),
                 "x509" => rules.x509_enabled && same_scheme.any(|entry| entry.id == id.id),
                 "sasl" => rules.sasl_enabled && same_scheme.any(|entry| sasl_matches(rules, &id.id, &entry.id)),
                 _ => false,
             }
         })
+}
+
+/// The results of [`permits`] for one request of one client. A request may name thousands of znodes with the same long
+/// list. With this cache it scans each list once, so its cost is linear in its own size.
+#[derive(Default)]
+pub struct Verdicts(Cell<Option<Box<KnownVerdicts>>>);
+
+/// Boxed, so that a request without long lists pays nothing.
+#[derive(Default)]
+struct KnownVerdicts(BTreeMap<(AclId, i32), bool>);
+
+impl Verdicts {
+    /// As [`permits`]. `list` is the list with this `id`. All calls must pass the same `ids` and `rules`.
+    pub fn permits(&self, (id, list): (AclId, &[Acl]), ids: &[Id], wanted: i32, rules: &AuthRules) -> bool {
+        if list.len() * ids.len() <= UNCACHED_COMPARISONS_MAX {
+            return permits(list, ids, wanted, rules);
+        }
+        let mut known = self.0.take().unwrap_or_default();
+        let verdict = *known.0.entry((id, wanted)).or_insert_with(|| permits(list, ids, wanted, rules));
+        self.0.set(Some(known));
+        verdict
+    }
 }
 
 /// Converts a client's ACL into the list to store: removes duplicates and expands the scheme `auth` (parity
@@ -120,6 +155,26 @@ mod tests {
         assert!(permits(&[acl(0, "digest", "you:hash")], &[], read, &AuthRules { skip_acl: true, ..rules.clone() }));
         let off = AuthRules { digest_enabled: false, ..rules };
         assert!(!permits(&[acl(read, "digest", "me:hash")], &me, read, &off));
+    }
+
+    #[test]
+    fn many_logins_match_as_few_do() {
+        let rules = AuthRules::default();
+        let ids = Vec::from_iter((0..20).map(|n| Id::new("digest", &format!("u{n}:h"))).chain([Id::new("ip", "::1")]));
+        let may_read = |entry, rules: &AuthRules| permits(&[acl(1, "digest", "x:h"), entry], &ids, Perms::READ, rules);
+        assert!(may_read(acl(1, "digest", "u19:h"), &rules) && may_read(acl(1, "ip", "::1"), &rules));
+        assert!(!may_read(acl(2, "digest", "u19:h"), &rules) && !may_read(acl(1, "x509", "u19:h"), &rules));
+        assert!(!may_read(acl(1, "digest", "u19:h"), &AuthRules { digest_enabled: false, ..rules }));
+    }
+
+    #[test]
+    fn a_request_scans_a_long_list_once_for_each_permission() {
+        let (rules, me, verdicts) = (AuthRules::default(), [Id::new("digest", "me:h")], Verdicts::default());
+        let [mine, other] = ["me:h", "you:h"].map(|id| vec![acl(Perms::READ, "digest", id); 100]);
+        assert!(verdicts.permits((AclId(1), &mine), &me, Perms::READ, &rules));
+        assert!(verdicts.permits((AclId(1), &other), &me, Perms::READ, &rules), "the list is not read again");
+        assert!(!verdicts.permits((AclId(1), &mine), &me, Perms::WRITE, &rules));
+        assert!(!verdicts.permits((AclId(2), &other), &me, Perms::READ, &rules));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Each operation is validated and applied before the next. If an operation fails, the tree rolls back to a savepoint.
 //! ZK: PrepRequestProcessor.pRequestHelper, case multi.
 
+use ringkeeper_state::tree::acl::Verdicts;
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::mail::{Body, Changes, Submit};
 use ringkeeper_state::prep::Prep;
@@ -57,8 +58,9 @@ impl Core {
         let (mut failed_op, mut removal_index) = (None, None);
         // The memory limit applies only to the state after the last operation.
         let (weight_max, mut overflow_index) = (self.capacity.weight_max(&self.tree), None);
+        let verdicts = Verdicts::default();
         'ops: for (index, op) in ops.iter().enumerate() {
-            let prep = self.prep(&submit.ids, ephemerals);
+            let prep = Prep { verdicts: Some(&verdicts), ..self.prep(&submit.ids, ephemerals) };
             let first_txn_index = txns.len();
             if let Err(code) = prepare(&prep, op, &mut txns) {
                 self.on_invalid_write(code, submit, index, now);

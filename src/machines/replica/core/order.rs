@@ -219,7 +219,7 @@ impl Core {
     #[inline(always)]
     pub(crate) fn prep<'a>(&'a self, ids: &'a [Id], ephemerals: Result<(), ErrorCode>) -> Prep<'a> {
         let withholds_ttl = self.possible_apache.is_some();
-        Prep { tree: &self.tree, rules: &self.settings.rules, ids, ephemerals, withholds_ttl }
+        Prep { tree: &self.tree, rules: &self.settings.rules, ids, ephemerals, withholds_ttl, verdicts: None }
     }
 
     /// Refuses a write. It consumes a zxid and is logged like any other, without a digest (parity ZN-65).

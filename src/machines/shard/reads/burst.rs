@@ -136,7 +136,7 @@ impl ReadHandler<'_> {
         let (Some(c), Some((first, _))) = (conns.get_mut(conn), split_read(bytes, bytes_max)) else {
             return (0, 0, None);
         };
-        let view = ClientView { tree, rules: &settings.auth, access, ids: &c.ids, peer: &c.peer };
+        let view = ClientView::new(tree, &settings.auth, access, &c.ids, &c.peer);
         let (mut burst, mut rest) = (Burst::new(first.op, now.mono, *applied), bytes);
         let is_throttled = outstanding.is_throttled();
         while let Some((read, payload)) = split_read(rest, bytes_max)
@@ -209,7 +209,7 @@ impl ReadHandler<'_> {
         let Some(Pending::Local { payload, arrived: first_arrived, .. }) = c.queue.front() else { return false };
         let Some(first) = PlainRead::decode(payload) else { return false };
         let (op, first_arrived) = (first.op, *first_arrived);
-        let view = ClientView { tree, rules: &settings.auth, access, ids: &c.ids, peer: &c.peer };
+        let view = ClientView::new(tree, &settings.auth, access, &c.ids, &c.peer);
         let mut burst = Burst::new(op, first_arrived, *applied);
         while let Some(Pending::Local { payload, slot, arrived, .. }) = c.queue.front()
             && let Some(read) = PlainRead::decode(payload)

@@ -119,7 +119,7 @@ impl ReadHandler<'_> {
         let settings = self.settings;
         let metrics = &mut self.counters.metrics;
         let c = conns.get_mut(conn).expect("the caller has found it");
-        let parent = ClientView { tree, rules: &settings.auth, access, ids: &c.ids, peer: &c.peer }.readable(&path)?;
+        let parent = ClientView::new(tree, &settings.auth, access, &c.ids, &c.peer).readable(&path)?;
         let mut slice = Slice::of(settings.entries_at_once);
         let listed = listings.get(tree, &parent, claim, &mut slice, now.mono);
         budget.charge(slice.spent as Cost * SORT_COST);

@@ -117,7 +117,7 @@ impl ReadHandler<'_> {
         let metrics = &mut self.counters.metrics;
         let c = conns.get_mut(conn)?;
         let (view, start) =
-            (ClientView { tree, rules: &settings.auth, access, ids: &c.ids, peer: &c.peer }, c.output.len());
+            (ClientView::new(tree, &settings.auth, access, &c.ids, &c.peer), c.output.len());
         // Check the access rules only once. Only the first call for a request has `Claim::Evict`.
         let allowed = view.check_rules(|| matches!(claim, Claim::Evict).then_some((Action::Read, &*page.path)));
         let parent = if page.limit > 0 {

@@ -137,7 +137,7 @@ impl ReadHandler<'_> {
             c.long_request = Some(Box::new(LongRequest::Watches(PendingWatches::new(*meta, lists))));
             return Served::InSlices;
         }
-        let view = ClientView { tree, rules: &settings.auth, access, ids: &c.ids, peer: &c.peer };
+        let view = ClientView::new(tree, &settings.auth, access, &c.ids, &c.peer);
         let start = c.output.len();
         let (mut long_request, mut is_large) = (None, false);
         // A malformed request gets an error, and the connection lives on (parity X-14).
@@ -289,9 +289,15 @@ pub(crate) struct ClientView<'a> {
     pub ids: &'a [Id],
     pub peer: &'a SocketAddr,
     pub access: &'a Access,
+    verdicts: acl::Verdicts,
 }
 
 impl<'a> ClientView<'a> {
+    #[inline(always)]
+    pub(crate) fn new(tree: &'a Tree, rules: &'a AuthRules, access: &'a Access, ids: &'a [Id], peer: &'a SocketAddr) -> ClientView<'a> {
+        ClientView { tree, rules, ids, peer, access, verdicts: acl::Verdicts::default() }
+    }
+
     /// Applies the access rules to a request. Every read begins here, before it looks at the tree.
     #[inline(always)]
     pub(crate) fn check_rules<'p>(&self, action: impl FnOnce() -> Option<(Action, &'p str)>) -> Result<(), ErrorCode> {
@@ -349,12 +355,13 @@ impl<'a> ClientView<'a> {
 
     /// As [`ClientView::may_read`], for a znode as it was at the start of a long read.
     pub(crate) fn may_read_seen(&self, seen: &Seen<'_>) -> bool {
-        seen.znode.acl_id() == AclId::OPEN || acl::permits(seen.acl, self.ids, Perms::READ, self.rules)
+        let id = seen.znode.acl_id();
+        id == AclId::OPEN || self.verdicts.permits((id, seen.acl), self.ids, Perms::READ, self.rules)
     }
 
     #[inline]
     fn permits(&self, node: &Node<'a>, wanted: i32) -> bool {
-        node.acl_id() == AclId::OPEN || acl::permits(node.acl(), self.ids, wanted, self.rules)
+        node.acl_id() == AclId::OPEN || self.verdicts.permits((node.acl_id(), node.acl()), self.ids, wanted, self.rules)
     }
 }
 

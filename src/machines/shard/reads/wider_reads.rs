@@ -202,7 +202,7 @@ impl ReadHandler<'_> {
         let mut builder = ReplyBuilder {
             progress: &mut read.progress,
             point: &read.point,
-            view: ClientView { tree, rules: &settings.auth, access, ids: &c.ids, peer: &c.peer },
+            view: ClientView::new(tree, &settings.auth, access, &c.ids, &c.peer),
             virtual_znodes,
             conn,
             flags_read,
@@ -371,7 +371,8 @@ impl ChangeHandler<'_> {
         for conn in &self.clients.pending_reads {
             let Some(c) = self.clients.conns.get_mut(*conn) else { continue };
             let may_read = changed.map(|it| {
-                acl::permits(self.committed.tree.acl_list(it.acl_id()), &c.ids, Perms::READ, &self.settings.auth)
+                let list = self.committed.tree.acl_list(it.acl_id());
+                self.events.acl_checks.may_read(c, (it.acl_id(), list), zxid, &self.settings.auth)
                     && self.clients.access.would_allow_event(c, it.path())
             });
             if let Some(LongRequest::Read(read)) = c.long_request.as_deref_mut() {

@@ -59,6 +59,7 @@ impl WriteChecker<'_> {
         let (mut rewritten, mut copied_to_offset) = (Vec::new(), 0);
         // A recursive delete may be checked against thousands of rules, so each path is checked only once.
         let mut recursive_deletes = BTreeSet::new();
+        let verdicts = acl::Verdicts::default();
         loop {
             let start = record.len() - reader.rest().len();
             let Some(code) = request::multi_header(&mut reader)? else { break };
@@ -70,7 +71,7 @@ impl WriteChecker<'_> {
                     // The client may not create this znode, but it exists, so the operation should succeed without
                     // effect. Replace it by a check, so that nothing is created if the znode is deleted meanwhile.
                     Some(ErrorCode::NodeExists)
-                        if self.tree.get(path).is_some_and(|it| self.acl_permits_check(&it)) =>
+                        if self.tree.get(path).is_some_and(|it| self.acl_permits_check(&it, &verdicts)) =>
                     {
                         rewritten.extend_from_slice(&record[copied_to_offset..start]);
                         write_check(&mut Writer(&mut rewritten), path);
@@ -96,8 +97,8 @@ impl WriteChecker<'_> {
     }
 
     /// Whether the znode's ACL lets the client run a `check` operation on it.
-    fn acl_permits_check(&self, node: &Node<'_>) -> bool {
-        acl::permits(node.acl(), self.who.ids, Perms::READ, self.auth)
+    fn acl_permits_check(&self, node: &Node<'_>, verdicts: &acl::Verdicts) -> bool {
+        verdicts.permits((node.acl_id(), node.acl()), self.who.ids, Perms::READ, self.auth)
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_wire::base::Acl;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::tree::{AclId, Change, Znode, ZnodeKind, acl};
 use ringkeeper_state::watch::Watcher;
@@ -11,6 +13,7 @@ use ringkeeper_wire::marks::mark;
 
 use crate::shard::clients::liveness::is_ping_overdue;
 use crate::shard::handlers::ChangeHandler;
+use crate::shard::clients::conn::Conn;
 use crate::shard::limits::budget::{self, Cost, EVENT_COST};
 use crate::shard::{Effects, schedule_send};
 
@@ -19,15 +22,12 @@ use crate::shard::{Effects, schedule_send};
 pub(crate) struct EventBuffers {
     watcher_scratch: Vec<Watcher>,
     event_scratch: Vec<u8>,
-    acl_checks: AclCheckCache,
+    pub acl_checks: AclCheckCache,
 }
-
-/// If an ACL check takes more comparisons than this, its result is cached for the rest of the transaction.
-const UNCACHED_COMPARISONS_MAX: usize = 16;
 
 /// Caches whether a long ACL lets a watcher read. A multi may change the same znode thousands of times.
 #[derive(Default)]
-struct AclCheckCache {
+pub(crate) struct AclCheckCache {
     /// The transaction for which `results` is valid.
     zxid: Zxid,
     results: BTreeMap<(Watcher, AclId), bool>,
@@ -36,11 +36,16 @@ struct AclCheckCache {
 impl AclCheckCache {
     const ENTRIES_MAX: usize = 1 << 16;
 
-    fn get_or_check(&mut self, key: (Watcher, AclId), zxid: Zxid, check: impl FnOnce() -> bool) -> bool {
+    /// Whether this connection may read a znode with the list `id`, during the transaction `zxid`.
+    pub(crate) fn may_read(&mut self, c: &Conn, (id, list): (AclId, &[Acl]), zxid: Zxid, auth: &AuthRules) -> bool {
+        let check = || acl::permits(list, &c.ids, Perms::READ, auth);
+        if list.len() * c.ids.len() <= acl::UNCACHED_COMPARISONS_MAX {
+            return check();
+        }
         if std::mem::replace(&mut self.zxid, zxid) != zxid || self.results.len() > AclCheckCache::ENTRIES_MAX {
             self.results.clear();
         }
-        *self.results.entry(key).or_insert_with(check)
+        *self.results.entry((c.id.slot, id)).or_insert_with(check)
     }
 }
 
@@ -109,12 +114,7 @@ impl ChangeHandler<'_> {
         for &watcher in watchers {
             if let Some((id, acl_entries)) = &acl_entries {
                 let Some(c) = self.clients.conns.by_slot(watcher) else { continue };
-                let permits = || acl::permits(acl_entries, &c.ids, Perms::READ, &self.settings.auth);
-                let may_read = match acl_entries.len() * c.ids.len() <= UNCACHED_COMPARISONS_MAX {
-                    true => permits(),
-                    false => self.events.acl_checks.get_or_check((watcher, *id), zxid, permits),
-                };
-                if !may_read {
+                if !self.events.acl_checks.may_read(c, (*id, acl_entries), zxid, &self.settings.auth) {
                     continue;
                 }
             }
