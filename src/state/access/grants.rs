@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringkeeper_wire::base::{Acl, Id};
 
 use super::Requester;
-use crate::tree::ip::Network;
+use crate::tree::ip::{Network, Networks};
 
 /// Unlike an ACL, an empty list grants nothing. The numbers are permission bits.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub(super) struct Grants {
     /// The entries of all schemes except `world` and `ip`, sorted by [`sort_key`].
     named: Box<[(Id, i32)]>,
     /// The entries of the scheme `ip`.
-    networks: Box<[(Network, i32)]>,
+    networks: Networks,
 }
 
 /// Up to this many entries, a linear scan is faster than a binary search.
@@ -39,7 +39,7 @@ impl Grants {
                 _ => named.entry(sort_key(id)).or_insert_with(|| (id.clone(), 0)).1 |= perms,
             }
         }
-        Grants { world, named: named.into_values().collect(), networks: networks.into_iter().collect() }
+        Grants { world, named: named.into_values().collect(), networks: Networks::new(networks) }
     }
 
     /// Whether the requester has any of the `wanted` permissions.
@@ -55,6 +55,6 @@ impl Grants {
         // Search in reverse, because the first identity is the address, which never matches a named entry.
         self.world & wanted != 0
             || requester.ids.iter().rev().any(has_grant)
-            || self.networks.iter().any(|(network, perms)| perms & wanted != 0 && network.contains(requester.address))
+            || self.networks.allow_any(requester.address, wanted)
     }
 }

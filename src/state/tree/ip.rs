@@ -1,5 +1,6 @@
 //! Parses and matches the ids of the ACL scheme `ip`: an address, or a network as address/bits (parity ).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// An address, left-aligned in `bits`. `width` is 32 for IPv4 and 128 for IPv6.
@@ -10,6 +11,18 @@ struct Address {
 }
 
 impl Address {
+    fn of(ip: IpAddr) -> Address {
+        match ip.to_canonical() {
+            IpAddr::V4(ip) => Address { bits: u128::from(ip.to_bits()) << 96, width: 32 },
+            IpAddr::V6(ip) => Address { bits: ip.to_bits(), width: 128 },
+        }
+    }
+
+    /// The network of this address that has a prefix of `length` bits.
+    fn network(self, length: u32) -> Network {
+        Network(Address { bits: self.bits & !u128::MAX.checked_shr(length).unwrap_or(0), ..self }, length)
+    }
+
     fn parse(text: &str) -> Option<Address> {
         if text.contains(':') {
             // Neither an embedded IPv4 address nor a zone is understood.
@@ -29,7 +42,7 @@ impl Address {
     }
 }
 
-/// An address and a prefix length.
+/// An address and a prefix length. The address has no bits beyond the prefix.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Network(Address, u32);
 
@@ -43,19 +56,33 @@ impl Network {
             Some(bits) => bits.parse().ok()?,
             None => address.width,
         };
-        (bits <= address.width).then_some(Network(address, bits))
-    }
-
-    pub(crate) fn contains(&self, ip: IpAddr) -> bool {
-        self.has(match ip.to_canonical() {
-            IpAddr::V4(ip) => Address { bits: u128::from(ip.to_bits()) << 96, width: 32 },
-            IpAddr::V6(ip) => Address { bits: ip.to_bits(), width: 128 },
-        })
+        (bits <= address.width).then(|| address.network(bits))
     }
 
     fn has(&self, other: Address) -> bool {
-        let Network(address, bits) = *self;
-        other.width == address.width && (bits == 0 || (other.bits ^ address.bits) >> (128 - bits) == 0)
+        other.network(self.1) == *self
+    }
+}
+
+/// Networks with permission bits. A lookup costs one search for each prefix length, however many networks there are.
+#[derive(Clone, Debug)]
+pub(crate) struct Networks {
+    sorted: Box<[(Network, i32)]>,
+    prefix_lengths: Box<[u32]>,
+}
+
+impl Networks {
+    pub(crate) fn new(perms_by_network: BTreeMap<Network, i32>) -> Networks {
+        let prefix_lengths = BTreeSet::from_iter(perms_by_network.keys().map(|network| network.1));
+        Networks { sorted: perms_by_network.into_iter().collect(), prefix_lengths: prefix_lengths.into_iter().collect() }
+    }
+
+    /// Whether a network of `ip` has any of the `wanted` bits.
+    pub(crate) fn allow_any(&self, ip: IpAddr, wanted: i32) -> bool {
+        self.prefix_lengths.iter().any(|length| {
+            let found = self.sorted.binary_search_by_key(&Address::of(ip).network(*length), |(network, _)| *network);
+            found.is_ok_and(|at| self.sorted[at].1 & wanted != 0)
+        })
     }
 }
 
@@ -85,6 +112,14 @@ mod tests {
 
     fn matches(caller: &str, network: &str) -> bool {
         Caller::new(caller).is_some_and(|caller| caller.is_in(network))
+    }
+
+    #[test]
+    fn each_network_of_an_address_adds_its_permissions() {
+        let entries = [("10.9.9.9/8", 1), ("10.1.2.0/24", 2), ("10.1.2.4", 4), ("::/0", 8), ("10.1.3.0/24", 16)];
+        let networks = Networks::new(entries.map(|(text, perms)| (Network::parse(text).unwrap(), perms)).into());
+        let perms = |ip: &str| (0..5).map(|bit| 1 << bit).filter(|it| networks.allow_any(ip.parse().unwrap(), *it)).sum();
+        assert_eq!(["10.1.2.3", "::ffff:10.1.2.4", "11.1.2.4", "a00::1"].map::<_, i32>(perms), [3, 7, 0, 8]);
     }
 
     #[test]

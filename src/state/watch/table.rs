@@ -151,6 +151,9 @@ pub struct WatchTable {
     dead_bytes: usize,
     /// The totals of all open connections.
     counts: Counts,
+    /// One bit for each length that the path of a recursive watch may have. A change looks up only the ancestors with
+    /// such a length, because hashing every prefix of a deep path takes quadratic time.
+    recursive_lengths: Vec<u64>,
     fire_count: u64,
     /// The estimated memory of all paths and edges, including the dead edges.
     bytes: usize,
@@ -170,6 +173,7 @@ impl WatchTable {
             dead_edges: Vec::new(),
             dead_bytes: 0,
             counts: Counts::default(),
+            recursive_lengths: Vec::new(),
             fire_count: 0,
             bytes: 0,
         }
@@ -183,12 +187,27 @@ impl WatchTable {
             Mode::Persistent => DATA_PERSISTENT | CHILD_PERSISTENT,
             Mode::Recursive => DATA_RECURSIVE,
         };
+        if modes == DATA_RECURSIVE {
+            self.note_recursive_length(path.len());
+        }
         // Remove one dead edge per new watch, so that reconnecting clients cannot pile up dead edges.
         self.sweep(1);
         let path = self.find_or_add_path(path);
         self.paths[path as usize].modes |= modes;
         let edge = self.find_or_add_edge(path, watcher);
         self.set_modes(edge, self.edges[edge as usize].modes | modes);
+    }
+
+    fn note_recursive_length(&mut self, length: usize) {
+        if self.counts.recursive == 0 {
+            self.recursive_lengths.clear();
+        }
+        self.recursive_lengths.resize(self.recursive_lengths.len().max(length / 64 + 1), 0);
+        self.recursive_lengths[length / 64] |= 1 << (length % 64);
+    }
+
+    fn may_be_watched_recursively(&self, path: &str) -> bool {
+        self.recursive_lengths.get(path.len() / 64).is_some_and(|bits| bits >> (path.len() % 64) & 1 == 1)
     }
 
     /// Triggers the watches for a committed change of `path`: those in the data table, and for a deletion also those in
@@ -206,7 +225,9 @@ impl WatchTable {
         self.trigger_path(path, DATA_TABLE, triggered_watchers);
         let mut up = if self.counts.recursive > 0 { path::parent(path) } else { None };
         while let Some(ancestor) = up {
-            self.trigger_path(ancestor, DATA_RECURSIVE, triggered_watchers);
+            if self.may_be_watched_recursively(ancestor) {
+                self.trigger_path(ancestor, DATA_RECURSIVE, triggered_watchers);
+            }
             up = path::parent(ancestor);
         }
         let data_matches = triggered_watchers.len() - start;
