@@ -94,6 +94,10 @@ impl KnownCommits {
         (self.is_tracked.then_some(self.through), missing.map(|missing| missing.after))
     }
 
+    pub(crate) fn through(&self) -> Zxid {
+        self.through
+    }
+
     /// The writes that wait for the operator's decision.
     pub(crate) fn missing(&self) -> Option<MissingWrites> {
         match self.standing {

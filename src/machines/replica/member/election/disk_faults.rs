@@ -68,7 +68,8 @@ impl Member {
         }
         let settings = &self.ensemble.settings;
         let is_sync_unfinished = self.data.has_votable_data() && self.data.is_log_ahead_of_epoch(settings, core);
-        let policy = space_policy(&self.data, &self.role, self.learner_sync.reads_journal(), settings, core);
+        let committed = purgeable_through(self.role.is_in_epoch(), self.ensemble.commits.through(), core);
+        let policy = space_policy(&self.data, committed, self.learner_sync.reads_journal(), settings, core);
         core.disk().manage_space(policy, cx.now, cx.out);
         if let Some(mut handler) = self.sync_handler() {
             for link in handler.learner_sync.links_with_purged_journal(cx.core) {
@@ -101,12 +102,11 @@ impl Member {
 /// disk space is reserved for that snapshot.
 fn space_policy(
     data: &DataState,
-    role: &Role,
+    committed: Zxid,
     is_journal_read: bool,
     settings: &EnsembleSettings,
     core: &Core,
 ) -> SpacePolicy {
-    let committed = purgeable_through(role.is_in_epoch(), core);
     // Keep the journal that a learner is reading, unless space is short.
     let may_purge = if is_journal_read {
         core.storage.snapshots.space.is_short() && mark("no learner keeps a full disk's journal")
@@ -132,8 +132,8 @@ fn space_policy(
     }
 }
 
-/// The zxid up to which a purge may treat the journal as committed.
-fn purgeable_through(is_in_epoch: bool, core: &Core) -> Zxid {
+/// The zxid up to which a purge may treat the journal as committed. `known` is the last commit that this member has seen.
+fn purgeable_through(is_in_epoch: bool, known: Zxid, core: &Core) -> Zxid {
     if is_in_epoch {
         core.zxids.committed
     } else if core.storage.snapshots.space.is_out_of_space()
@@ -145,7 +145,9 @@ fn purgeable_through(is_in_epoch: bool, core: &Core) -> Zxid {
         core.zxids.proposed
     } else {
         // After a restart, `committed` is simply the end of the log, which the next leader may truncate. Keep the
-        // second newest snapshot, so that an earlier state can still be rebuilt.
-        core.zxids.committed.min(core.storage.snapshots.second_newest_usable())
+        // second newest snapshot, so that an earlier state can still be rebuilt, unless a later commit is known.
+        let second_newest = core.storage.snapshots.second_newest_usable();
+        let is_known_later = known > second_newest && mark("a known commit outlasts its leader");
+        core.zxids.committed.min(if is_known_later { known } else { second_newest })
     }
 }
