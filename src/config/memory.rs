@@ -104,6 +104,19 @@ mod tests {
         }
     }
 
+    #[test]
+    fn an_access_file_may_take_a_quarter_of_the_memory_to_load() {
+        let rules = String::from_iter((0..20_000).map(|n| format!("\"/apps/a{n}\" = [\"sasl:app{n}:cdrwa\"]\n")));
+        let refusals = |mib: u64| {
+            let overrides = vec![Setting::new("ringkeeper.accessFile", "/rules", Place::BuiltIn)];
+            let files = [("/proc/meminfo", &*format!("MemTotal: {} kB\n", mib << 10)), ("/rules", &format!("[subtrees]\n{rules}"))];
+            let config = assemble(&Request { overrides, ..Request::without_file() }, &Files(&files)).unwrap();
+            Vec::from_iter(config.refusals.iter().map(ToString::to_string))
+        };
+        assert_eq!(refusals(256), [""; 0]);
+        assert!(refusals(128)[0].contains("over a quarter of this server's 128 MiB"));
+    }
+
     fn config(mib: u64, settings: &[(&str, &str)]) -> Config {
         let set = |(key, value): &(&str, &str)| Setting::new(*key, *value, Place::CommandLine((*key).into()));
         let request = Request { overrides: settings.iter().map(set).collect(), ..Request::without_file() };

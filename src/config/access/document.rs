@@ -89,6 +89,26 @@ pub(super) fn check_size(file: &Path, bytes: &[u8]) -> Result<(), ConfigError> {
     Err(ConfigError::new(ConfigErrorKind::Value, Place::File(file.into()), problem, remedy))
 }
 
+/// Refuses a file whose loading could take over a quarter of the `available` memory. A reload needs that memory beside
+/// the tree and the running rules.
+pub(super) fn check_memory(file: &Path, bytes: &[u8], available: Option<u64>) -> Result<(), ConfigError> {
+    let line_cost = |line: &[u8]| {
+        let count = |wanted: u8| line.iter().filter(|byte| **byte == wanted).count();
+        let (rules, entries, ancestors) = (count(b'='), count(b':').div_ceil(2), count(b'/'));
+        // Measured. Each ancestor of a rule's path has its own copy of its path, and of the rule's entries.
+        8 * line.len() + 1_000 * rules + (200 + 64 * ancestors.min(16)) * entries + ancestors * (line.len() / 2).min(4 * ancestors + 64)
+    };
+    let needed: usize = bytes.split(|byte| *byte == b'\n').map(line_cost).sum();
+    let Some(available) = available.filter(|available| needed as u64 > available / 4) else { return Ok(()) };
+    let problem = format!(
+        "loading the access file takes about {} MiB, which is over a quarter of this server's {} MiB of memory",
+        needed.div_ceil(1 << 20),
+        available >> 20
+    );
+    let remedy = "give the server more memory, or list fewer and larger subtrees";
+    Err(ConfigError::new(ConfigErrorKind::Value, Place::File(file.into()), problem, remedy))
+}
+
 /// The name of a table or a user for a message, unless it could be a hash or contain a password.
 pub(super) fn redacted_name(name: &str) -> &str {
     const SHORTEST_HASH: usize = 27;

@@ -64,7 +64,11 @@ fn load(draft: &mut Draft, key: &'static str, file: Option<PathBuf>, outside: &d
         ConfigError::new(ConfigErrorKind::Unreadable, place, problem, "name a file that the server's user may read")
             .about_unreadable(&file)
     });
-    let parsed = bytes.and_then(|bytes| parse(&file, &bytes, config.auth.digest_algorithm));
+    let parsed = bytes.and_then(|bytes| {
+        document::check_size(&file, &bytes)?;
+        document::check_memory(&file, &bytes, crate::memory::available(outside))?;
+        parse(&file, &bytes, config.auth.digest_algorithm)
+    });
     let parsed = parsed.map_err(|error| config.refusals.push(error)).ok()?;
     config.warnings.extend(advice::warnings(&file, &parsed, config));
     Some(parsed)
