@@ -44,6 +44,7 @@ mod history;
 pub mod history_files;
 mod http;
 pub mod jvm;
+pub mod kept_lists;
 pub mod keys;
 mod live;
 mod load;

@@ -5,12 +5,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use ringkeeper_wire::base::saved;
+use ringkeeper_zab::{View, Views};
 
 use super::assemble::{Outside, place_of, whole_file};
-use super::draft::Draft;
+use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, Place};
 use super::gather::{entries, read, unreadable};
-use super::{EnsembleConfig, Role, ensemble, value};
+use super::kept_lists::{self, KeptLists};
+use super::{EnsembleConfig, Role, ensemble, rewrite, value};
 
 /// Returns the errors of all invalid lines. If every line is valid, returns the first error of the list as a whole.
 pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
@@ -26,9 +28,48 @@ pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigErr
         Err(error) => errors.push(error),
     }
     if let (Ok(version), true) = (version, errors.is_empty()) {
-        errors.extend(resolve_ensemble(draft, version, outside).err());
+        let resolved = take_kept_lists(draft, outside).and_then(|kept| match kept {
+            Some(views) => resolve_ensemble(draft, views.active.version, views.next.as_deref().cloned(), outside),
+            None => resolve_ensemble(draft, version, next_view(draft, outside)?, outside),
+        });
+        errors.extend(resolved.err());
     }
     errors
+}
+
+/// Puts the lists of `kept_lists.rs` in place of the member lines, if the data directory has them.
+fn take_kept_lists(draft: &mut Draft, outside: &dyn Outside) -> Result<Option<Views>, ConfigError> {
+    let config = &mut draft.config;
+    let Some(zoo_cfg) = config.config_file.as_deref().filter(|_| config.quorum.reconfig_enabled) else { return Ok(None) };
+    let path = kept_lists::path(&config.journal.data_dir.join(ringkeeper_sys::layout::OURS));
+    let text = match outside.read(&path) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(None),
+        // A command that only needs the ports may run as a user who cannot enter the directory. No server can.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            config.refusals.push(unreadable(&path, &error, "let this user read it"));
+            return Ok(None);
+        }
+        bytes => saved::text(&bytes.map_err(|error| unreadable(&path, &error, "let this user read it"))?),
+    };
+    let place = Place::File(path);
+    let kept = KeptLists::parse(&text, &read(zoo_cfg, "let this user read it", outside)?).map_err(|problem| {
+        ConfigError::new(ConfigErrorKind::Value, place.clone(), problem, "if the other members have a leader, delete this file")
+    })?;
+    let Some(KeptLists { lists, had_wildcard }) = kept.filter(|it| Some(it.lists.own.id.0) == config.server_id) else {
+        return Ok(None);
+    };
+    // Version 0 is the list of zoo.cfg itself.
+    if lists.views.active.version > 0 {
+        config.quorum.quorum_listen_on_all_ips |= had_wildcard;
+        // As in a rewritten zoo.cfg, the client port of the server's own line replaces `clientPort`.
+        config.client.client_addr.take_if(|_| lists.own.client.is_some());
+        draft.own_line = Some(Setting::new(rewrite::OWN_LINE, lists.own.to_text(), place.clone()));
+        draft.members = ensemble::MemberLines::default();
+        for (key, value) in lists.views.active.to_text().lines().filter_map(|line| line.split_once('=')) {
+            draft.members.take(key, value, config.quorum.multi_address_enabled, &place)?;
+        }
+    }
+    Ok(Some(lists.views))
 }
 
 fn my_id(data_dir: &Path, outside: &dyn Outside) -> Result<Option<i64>, ConfigError> {
@@ -50,7 +91,7 @@ fn my_id(data_dir: &Path, outside: &dyn Outside) -> Result<Option<i64>, ConfigEr
     Ok(Some(id))
 }
 
-fn resolve_ensemble(draft: &mut Draft, version: i64, outside: &dyn Outside) -> Result<(), ConfigError> {
+fn resolve_ensemble(draft: &mut Draft, version: i64, next: Option<View>, outside: &dyn Outside) -> Result<(), ConfigError> {
     let lines = std::mem::take(&mut draft.members);
     let place = lines.first_place.clone().or_else(|| whole_file(draft));
     // A list with one voter normally means a standalone server. But a server that is being added to an ensemble of one
@@ -107,7 +148,7 @@ fn resolve_ensemble(draft: &mut Draft, version: i64, outside: &dyn Outside) -> R
     draft.config.ensemble = Some(EnsembleConfig {
         my_id,
         own,
-        next: next_view(draft, outside)?.filter(|next| next.version > version),
+        next: next.filter(|next| next.version > version),
         members: lines.members,
         groups: lines.groups,
         weights: lines.weights,
@@ -129,11 +170,11 @@ fn own_member(draft: &Draft, lines: &ensemble::MemberLines) -> Result<Option<ens
 }
 
 /// The list of a reconfiguration that was under way when the server stopped (CF-90).
-fn next_view(draft: &Draft, outside: &dyn Outside) -> Result<Option<ringkeeper_zab::View>, ConfigError> {
+fn next_view(draft: &Draft, outside: &dyn Outside) -> Result<Option<View>, ConfigError> {
     let zoo_cfg = draft.config.config_file.as_deref().filter(|_| draft.config.quorum.reconfig_enabled);
-    let Some(path) = zoo_cfg.map(super::rewrite::next_file) else { return Ok(None) };
+    let Some(path) = zoo_cfg.map(rewrite::next_file) else { return Ok(None) };
     let Ok(bytes) = outside.read(&path) else { return Ok(None) };
-    ringkeeper_zab::View::parse(&saved::text(&bytes)).map(Some).map_err(|problem| {
+    View::parse(&saved::text(&bytes)).map(Some).map_err(|problem| {
         let remedy = "if the other members have a leader, delete this file";
         ConfigError::new(ConfigErrorKind::Value, Place::File(path), problem, remedy)
     })

@@ -382,7 +382,7 @@ fn guessable_passwords(obstacles: &[(ringkeeper_wire::base::ServerId, Stance)]) 
     })
 }
 
-/// Warns if a new list of members could not be saved beside `zoo_cfg`. Blocks.
+/// Warns if a new list of members could not be saved beside `zoo_cfg`, where other tools look for it. Blocks.
 fn obstacle_to_reconfig(zoo_cfg: &Path) -> Option<Finding> {
     let zoo_cfg = std::path::absolute(zoo_cfg).ok()?;
     let folder = zoo_cfg.parent()?;
@@ -395,7 +395,7 @@ fn obstacle_to_reconfig(zoo_cfg: &Path) -> Option<Finding> {
         level: Level::Warning,
         title: "List of members",
         detail: format!("{} {cause}", folder.display()),
-        advice: "Do not add or remove a member. A member that cannot save the new list there stops serving. More: `ringkeeper help member`".to_owned(),
+        advice: "This member keeps its list in its data directory instead, where Apache and release 0.7 do not find it. More: `ringkeeper help member`".to_owned(),
         topic: "member",
     })
 }

@@ -10,6 +10,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use ringkeeper_config::kept_lists::{self, KeptLists};
 use ringkeeper_config::rewrite::{beside, dynamic_file, listening_everywhere, next_file, static_file};
 use ringkeeper_machines::replica::Lists;
 use ringkeeper_sys::durable::{self, Draft};
@@ -59,17 +60,21 @@ pub(crate) fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
     }
 }
 
-/// Saves the active list of servers, and the pending list if there is one. Blocks. An error has advice for the
-/// operator.
-pub(crate) fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, lists: &Lists) -> io::Result<()> {
-    std::path::absolute(zoo_cfg).and_then(|zoo_cfg| write_files(&zoo_cfg, *had_wildcard, lists)).map_err(|error| {
-        let text = format!(
-            "the list of servers cannot be written beside {}: {} (with reconfigEnabled=true that directory must be writable)",
-            zoo_cfg.display(),
-            error_with_advice(zoo_cfg, &error)
-        );
+/// Saves the active list of servers, and the pending list if there is one. If that fails beside zoo.cfg, they go into
+/// `folder`, the directory of the snapshots. Blocks. An error has advice for the operator.
+pub(crate) fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, folder: &Path, lists: &Lists) -> io::Result<()> {
+    let kept_file = kept_lists::path(folder);
+    let Err(error) = std::path::absolute(zoo_cfg).and_then(|zoo_cfg| write_files(&zoo_cfg, *had_wildcard, lists)) else {
+        return durable::remove(&kept_file);
+    };
+    let why = format!("the list of servers cannot be written beside {}: {}", zoo_cfg.display(), error_with_advice(zoo_cfg, &error));
+    let kept = KeptLists { lists: lists.clone(), had_wildcard: *had_wildcard };
+    fs::read(zoo_cfg).and_then(|text| durable::replace(&kept_file, kept.to_text(&text).as_bytes())).map_err(|error| {
+        let text = format!("{why}; nor to {}: {}", kept_file.display(), error_with_advice(&kept_file, &error));
         io::Error::new(error.kind(), text)
-    })
+    })?;
+    tracing::info!(file = %kept_file.display(), "{why}; it is kept in the data directory instead");
+    Ok(())
 }
 
 fn write_files(zoo_cfg: &Path, had_wildcard: bool, lists: &Lists) -> io::Result<()> {

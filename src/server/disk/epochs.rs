@@ -131,7 +131,7 @@ pub(crate) fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWri
                         .map_err(|error| PersistError::Epoch { path: path(&folder, file), error })
                 }
                 Persist::Lists(zoo_cfg, lists) => {
-                    retry_while_disk_full(RoomNews::NoneForLists, &|| super::dynamic_config::write(&zoo_cfg, &lists))
+                    retry_while_disk_full(RoomNews::NoneForLists, &|| super::dynamic_config::write(&zoo_cfg, &folder, &lists))
                         .map(|()| PeerNews::ListsWritten)
                         .map_err(PersistError::Lists)
                 }
