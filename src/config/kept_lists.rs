@@ -46,7 +46,8 @@ impl KeptLists {
         let ([replaces, own, wildcard], Some(active)) = (&head[..], views.next()) else {
             return Err("the file is incomplete".to_owned());
         };
-        let lists = Lists { views: Views { active: active?, next: views.next().transpose()? }, own: Member::parse(own)? };
+        let lists =
+            Lists { views: Views { active: active?, next: views.next().transpose()? }, own: Member::parse(own)? };
         let kept = KeptLists { lists, had_wildcard: *wildcard == "wildcard true" };
         Ok((*replaces == replaced_lines(zoo_cfg)).then_some(kept))
     }
@@ -59,7 +60,8 @@ mod tests {
     #[test]
     fn the_lists_count_until_the_member_lines_of_zoo_cfg_change() {
         let view = |text: &str| Arc::new(View::parse(text).unwrap());
-        let views = Views { active: view("server.2=b:1:2\nversion=1a"), next: Some(view("server.3=c:1:2\nversion=1b")) };
+        let views =
+            Views { active: view("server.2=b:1:2\nversion=1a"), next: Some(view("server.3=c:1:2\nversion=1b")) };
         let lists = Lists { views, own: Member::parse("server.1=a:1:2;9").unwrap() };
         let text = KeptLists { lists: lists.clone(), had_wildcard: true }.to_text(b"server.1=a:1:2\nserver.2=b:1:2\n");
         let read = |zoo_cfg: &[u8]| KeptLists::parse(&text, zoo_cfg).unwrap().map(|it| (it.lists, it.had_wildcard));

@@ -40,7 +40,9 @@ pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigErr
 /// Puts the lists of `kept_lists.rs` in place of the member lines, if the data directory has them.
 fn take_kept_lists(draft: &mut Draft, outside: &dyn Outside) -> Result<Option<Views>, ConfigError> {
     let config = &mut draft.config;
-    let Some(zoo_cfg) = config.config_file.as_deref().filter(|_| config.quorum.reconfig_enabled) else { return Ok(None) };
+    let Some(zoo_cfg) = config.config_file.as_deref().filter(|_| config.quorum.reconfig_enabled) else {
+        return Ok(None);
+    };
     let path = kept_lists::path(&config.journal.data_dir.join(ringkeeper_sys::layout::OURS));
     let text = match outside.read(&path) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(None),
@@ -53,7 +55,12 @@ fn take_kept_lists(draft: &mut Draft, outside: &dyn Outside) -> Result<Option<Vi
     };
     let place = Place::File(path);
     let kept = KeptLists::parse(&text, &read(zoo_cfg, "let this user read it", outside)?).map_err(|problem| {
-        ConfigError::new(ConfigErrorKind::Value, place.clone(), problem, "if the other members have a leader, delete this file")
+        ConfigError::new(
+            ConfigErrorKind::Value,
+            place.clone(),
+            problem,
+            "if the other members have a leader, delete this file",
+        )
     })?;
     let Some(KeptLists { lists, had_wildcard }) = kept.filter(|it| Some(it.lists.own.id.0) == config.server_id) else {
         return Ok(None);
@@ -91,7 +98,12 @@ fn my_id(data_dir: &Path, outside: &dyn Outside) -> Result<Option<i64>, ConfigEr
     Ok(Some(id))
 }
 
-fn resolve_ensemble(draft: &mut Draft, version: i64, next: Option<View>, outside: &dyn Outside) -> Result<(), ConfigError> {
+fn resolve_ensemble(
+    draft: &mut Draft,
+    version: i64,
+    next: Option<View>,
+    outside: &dyn Outside,
+) -> Result<(), ConfigError> {
     let lines = std::mem::take(&mut draft.members);
     let place = lines.first_place.clone().or_else(|| whole_file(draft));
     // A list with one voter normally means a standalone server. But a server that is being added to an ensemble of one

@@ -109,7 +109,10 @@ mod tests {
         let rules = String::from_iter((0..20_000).map(|n| format!("\"/apps/a{n}\" = [\"sasl:app{n}:cdrwa\"]\n")));
         let refusals = |mib: u64| {
             let overrides = vec![Setting::new("ringkeeper.accessFile", "/rules", Place::BuiltIn)];
-            let files = [("/proc/meminfo", &*format!("MemTotal: {} kB\n", mib << 10)), ("/rules", &format!("[subtrees]\n{rules}"))];
+            let files = [
+                ("/proc/meminfo", &*format!("MemTotal: {} kB\n", mib << 10)),
+                ("/rules", &format!("[subtrees]\n{rules}")),
+            ];
             let config = assemble(&Request { overrides, ..Request::without_file() }, &Files(&files)).unwrap();
             Vec::from_iter(config.refusals.iter().map(ToString::to_string))
         };

@@ -11,3 +11,8 @@ pub fn is_second() -> bool {
 pub fn cases(full: u64) -> u64 {
     if is_second() { full } else { full.div_ceil(10) }
 }
+
+/// As [`cases`], for a test whose seeds `RINGKEEPER_SEEDS` can multiply.
+pub fn seeds(full: u64) -> u64 {
+    std::env::var("RINGKEEPER_SEEDS").map_or(cases(full), |count| count.parse().expect("a number of seeds"))
+}

@@ -173,6 +173,8 @@ STEPS += [
            [cargo.second_tier("--test", "simulated", filters=[f"{test}::no_seed_breaks_a_promise", "--nocapture"])],
            environment={"RINGKEEPER_SEEDS": os.environ.get("RINGKEEPER_SEEDS", "3000"), "RINGKEEPER_FIRST": NEW_SEED})
       for name, test in [("cluster", "cluster_simulation"), ("simulation", "standalone_simulation"), ("elections", "election_simulation")]),
+    Step("liveness-long", [NIGHTLY], [cargo.second_tier("--lib", filters=["every_interrupted_change", "after_other_faults"])],
+         environment={"RINGKEEPER_SEEDS": os.environ.get("RINGKEEPER_SEEDS", "3000")}),
     replace(ensemble("faults-long", NIGHTLY, f"faults --seconds 300 --seed {NEW_SEED}", "system"), on_lto=True),
     replace(pytest("watch-order-long", NIGHTLY, "tests/servers/test_watch_order.py", ""), on_lto=True,
             environment={"RINGKEEPER_WATCH_ROUNDS": "8", "RINGKEEPER_WATCH_SEED": NEW_SEED}),

@@ -96,7 +96,10 @@ pub(super) fn check_memory(file: &Path, bytes: &[u8], available: Option<u64>) ->
         let count = |wanted: u8| line.iter().filter(|byte| **byte == wanted).count();
         let (rules, entries, ancestors) = (count(b'='), count(b':').div_ceil(2), count(b'/'));
         // Measured. Each ancestor of a rule's path has its own copy of its path, and of the rule's entries.
-        8 * line.len() + 1_000 * rules + (200 + 64 * ancestors.min(16)) * entries + ancestors * (line.len() / 2).min(4 * ancestors + 64)
+        8 * line.len()
+            + 1_000 * rules
+            + (200 + 64 * ancestors.min(16)) * entries
+            + ancestors * (line.len() / 2).min(4 * ancestors + 64)
     };
     let needed: usize = bytes.split(|byte| *byte == b'\n').map(line_cost).sum();
     let Some(available) = available.filter(|available| needed as u64 > available / 4) else { return Ok(()) };

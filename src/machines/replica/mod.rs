@@ -280,6 +280,7 @@ impl Replica {
             committed,
             missing_after,
             epoch_ends,
+            trust: member.ensemble.trust.to_record(),
             ..progress
         })
     }

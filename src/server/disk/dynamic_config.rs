@@ -64,15 +64,22 @@ pub(crate) fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
 /// `folder`, the directory of the snapshots. Blocks. An error has advice for the operator.
 pub(crate) fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, folder: &Path, lists: &Lists) -> io::Result<()> {
     let kept_file = kept_lists::path(folder);
-    let Err(error) = std::path::absolute(zoo_cfg).and_then(|zoo_cfg| write_files(&zoo_cfg, *had_wildcard, lists)) else {
+    let Err(error) = std::path::absolute(zoo_cfg).and_then(|zoo_cfg| write_files(&zoo_cfg, *had_wildcard, lists))
+    else {
         return durable::remove(&kept_file);
     };
-    let why = format!("the list of servers cannot be written beside {}: {}", zoo_cfg.display(), error_with_advice(zoo_cfg, &error));
+    let why = format!(
+        "the list of servers cannot be written beside {}: {}",
+        zoo_cfg.display(),
+        error_with_advice(zoo_cfg, &error)
+    );
     let kept = KeptLists { lists: lists.clone(), had_wildcard: *had_wildcard };
-    fs::read(zoo_cfg).and_then(|text| durable::replace(&kept_file, kept.to_text(&text).as_bytes())).map_err(|error| {
-        let text = format!("{why}; nor to {}: {}", kept_file.display(), error_with_advice(&kept_file, &error));
-        io::Error::new(error.kind(), text)
-    })?;
+    fs::read(zoo_cfg).and_then(|text| durable::replace(&kept_file, kept.to_text(&text).as_bytes())).map_err(
+        |error| {
+            let text = format!("{why}; nor to {}: {}", kept_file.display(), error_with_advice(&kept_file, &error));
+            io::Error::new(error.kind(), text)
+        },
+    )?;
     tracing::info!(file = %kept_file.display(), "{why}; it is kept in the data directory instead");
     Ok(())
 }

@@ -130,11 +130,11 @@ pub(crate) fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWri
                         .map(|()| PeerNews::EpochWritten { file, epoch })
                         .map_err(|error| PersistError::Epoch { path: path(&folder, file), error })
                 }
-                Persist::Lists(zoo_cfg, lists) => {
-                    retry_while_disk_full(RoomNews::NoneForLists, &|| super::dynamic_config::write(&zoo_cfg, &folder, &lists))
-                        .map(|()| PeerNews::ListsWritten)
-                        .map_err(PersistError::Lists)
-                }
+                Persist::Lists(zoo_cfg, lists) => retry_while_disk_full(RoomNews::NoneForLists, &|| {
+                    super::dynamic_config::write(&zoo_cfg, &folder, &lists)
+                })
+                .map(|()| PeerNews::ListsWritten)
+                .map_err(PersistError::Lists),
                 Persist::Secret(secret) => {
                     crate::start::session_secret::store(&folder, &secret);
                     continue;

@@ -1,17 +1,18 @@
 //! Maintains the progress file `has-journal` in each data directory. It records the last zxid, the epochs and
 //! the current segment, so that a restart can detect lost data (`replica/recovery/proof.rs`). Its second line
 //! has a member's last commit, and whether its ensemble lacks any commits (`replica/recovery/commits.rs`). Its third line
-//! has the eight entries of [`EpochEnds`].
+//! has the eight entries of [`EpochEnds`], and its fourth the tree's [`Trust`].
 //!
 //! ```text
 //!   reached=0000000300000007 accepted=00000003 current=00000003 crc=5f0c11aa
 //!   committed=0000000300000006 missing=ffffffffffffffff crc=0e41b7c2
 //!   ends=0000000000000000-00000000-0000,...,0000000200000041-00000003-9c2e crc=77d1c0de
+//!   tree=c
 //!   /var/lib/zookeeper/log/ringkeeper/journal.0000000000000002
 //! ```
 //!
 //! The path comes last, because ringkeeper 0.1 reads only the file name at the end. That release writes only the path.
-//! Releases up to 0.7.0 do not write the second and the third line, and skip them when they read.
+//! Releases up to 0.7.0 do not write the second to the fourth line, and skip them when they read.
 //!
 //! While a server runs, the file keeps its length and fits into one disk sector. So it is overwritten in place.
 //!
@@ -30,7 +31,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use ringkeeper_machines::replica::BootMedia;
-use ringkeeper_state::journal::{EpochEnds, JournalProgress, PROGRESS_FILE, RewindOrder, Rewound, SegmentId};
+use ringkeeper_state::journal::{EpochEnds, JournalProgress, PROGRESS_FILE, RewindOrder, Rewound, SegmentId, Trust};
 use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::is_same_directory;
 use ringkeeper_wire::base::Zxid;
@@ -123,7 +124,7 @@ impl ProgressFile {
             return Ok(());
         }
         let segment = std::path::absolute(dirs.segment_path(progress.segment))?;
-        let text = lines(progress) + &ends_line(&progress.epoch_ends);
+        let text = lines(progress) + &ends_line(&progress.epoch_ends) + &trust_line(progress.trust);
         let bytes = [text.as_bytes(), segment.as_os_str().as_bytes(), b"\n"].concat();
         if let Some(file) = &self.open {
             return file.write_all_at(&bytes, 0);
@@ -153,6 +154,10 @@ fn ends_line(ends: &EpochEnds) -> String {
     with_checksum(&format!("ends={ends}"))
 }
 
+fn trust_line(trust: Trust) -> String {
+    format!("tree={}\n", char::from(trust.letter()))
+}
+
 fn first_line(JournalProgress { segment, through, accepted, current, .. }: &JournalProgress) -> String {
     let reached = through.unwrap_or(Zxid::NONE).0;
     let fields = format!("reached={reached:016x} accepted={accepted:08x} current={current:08x}");
@@ -179,7 +184,8 @@ fn parse(text: &str) -> Option<JournalProgress> {
     let rest = text.strip_prefix(&lines(&progress))?;
     let ends = rest.strip_prefix("ends=").and_then(|it| EpochEnds::parse(it.split_once(' ')?.0));
     let epoch_ends = ends.filter(|it| rest.starts_with(&ends_line(it))).unwrap_or_default();
-    Some(JournalProgress { epoch_ends, ..progress })
+    let trust = rest.lines().find_map(|line| Trust::of_letter(line.strip_prefix("tree=")?.as_bytes()));
+    Some(JournalProgress { epoch_ends, trust: trust.unwrap_or_default(), ..progress })
 }
 
 /// The values of the first `N` fields.
@@ -400,6 +406,15 @@ mod tests {
         assert_eq!(parse(&text), Some(progress));
         let without_ends = JournalProgress { epoch_ends: EpochEnds::default(), ..progress };
         assert_eq!(parse(&text.replacen("07-", "06-", 1)), Some(without_ends));
+    }
+
+    #[test]
+    fn the_trust_in_the_tree_is_read_back() {
+        for trust in [Trust::Differing, Trust::Unconfirmed, Trust::Confirmed] {
+            let progress = JournalProgress { segment: SegmentId(2), trust, ..Default::default() };
+            let text = lines(&progress) + &ends_line(&progress.epoch_ends) + &trust_line(trust);
+            assert_eq!(parse(&(text + "/log/journal.0000000000000002\n")), Some(progress));
+        }
     }
 
     #[test]

@@ -336,7 +336,7 @@ impl PeerLinkChecker {
             }
             PING | REQUEST | REVALIDATE | PREPARE | super::packets::ASK_FOR_NOTES
                 if self.phase >= SyncPhase::NewLeaderAcked => {}
-            super::packets::SECRET_NOTICE if self.phase > SyncPhase::Syncing => {}
+            super::packets::SECRET_NOTICE | super::packets::TREE_COMPARED if self.phase > SyncPhase::Syncing => {}
             super::packets::TOUCHES if self.phase == SyncPhase::UpToDate => {}
             FOLLOWER_INFO | OBSERVER_INFO | ACK_EPOCH | ACK | PING | REQUEST | REVALIDATE => {
                 return Err(violation!([28], "the packet is not allowed in phase {:?}", self.phase));

@@ -32,6 +32,7 @@ pub(super) const NOTES: i32 = 1004;
 pub(super) const TOUCHES: i32 = 1005;
 pub(super) const DURABLE: i32 = 1006;
 pub(super) const SECRET_NOTICE: i32 = 1007;
+pub(super) const TREE_COMPARED: i32 = 1008;
 
 /// The end of the snapshot in the stream: a string with its length in front.
 const SNAPSHOT_END: &[u8] = b"\0\0\0\x0aBenWasHere";

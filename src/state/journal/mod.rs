@@ -28,7 +28,7 @@ mod writer;
 pub mod written;
 
 pub use epoch_ends::EpochEnds;
-pub use progress::JournalProgress;
+pub use progress::{JournalProgress, Trust};
 pub use reach::{Reach, Spared, Standing, Succession};
 pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, journal_id_in, peek_records, record_zxid};
 pub use rewind::{JournalEnd, Rewind, RewindOrder, Rewound};

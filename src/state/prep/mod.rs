@@ -160,11 +160,7 @@ impl Prep<'_> {
             Some(verdicts) => verdicts.permits((node.acl_id(), node.acl()), self.ids, perms, &self.rules.auth),
             None => permits(node.acl(), self.ids, perms, &self.rules.auth),
         };
-        if node.acl_id() == AclId::OPEN || is_permitted() {
-            Ok(())
-        } else {
-            Err(ErrorCode::NoAuth)
-        }
+        if node.acl_id() == AclId::OPEN || is_permitted() { Ok(()) } else { Err(ErrorCode::NoAuth) }
     }
 
     fn within_quota(&self, path: &str, count_delta: i64, bytes_delta: i64) -> Result<(), ErrorCode> {

@@ -74,7 +74,10 @@ pub(crate) struct Networks {
 impl Networks {
     pub(crate) fn new(perms_by_network: BTreeMap<Network, i32>) -> Networks {
         let prefix_lengths = BTreeSet::from_iter(perms_by_network.keys().map(|network| network.1));
-        Networks { sorted: perms_by_network.into_iter().collect(), prefix_lengths: prefix_lengths.into_iter().collect() }
+        Networks {
+            sorted: perms_by_network.into_iter().collect(),
+            prefix_lengths: prefix_lengths.into_iter().collect(),
+        }
     }
 
     /// Whether a network of `ip` has any of the `wanted` bits.
@@ -118,7 +121,8 @@ mod tests {
     fn each_network_of_an_address_adds_its_permissions() {
         let entries = [("10.9.9.9/8", 1), ("10.1.2.0/24", 2), ("10.1.2.4", 4), ("::/0", 8), ("10.1.3.0/24", 16)];
         let networks = Networks::new(entries.map(|(text, perms)| (Network::parse(text).unwrap(), perms)).into());
-        let perms = |ip: &str| (0..5).map(|bit| 1 << bit).filter(|it| networks.allow_any(ip.parse().unwrap(), *it)).sum();
+        let perms =
+            |ip: &str| (0..5).map(|bit| 1 << bit).filter(|it| networks.allow_any(ip.parse().unwrap(), *it)).sum();
         assert_eq!(["10.1.2.3", "::ffff:10.1.2.4", "11.1.2.4", "a00::1"].map::<_, i32>(perms), [3, 7, 0, 8]);
     }
 

@@ -25,6 +25,9 @@ pub const DURABLE: PacketKind = PacketKind::Unknown(1006);
 /// The state of the session secret, in both directions (`machines/replica/member/passwords.rs`).
 pub const SECRET_NOTICE: PacketKind = PacketKind::Unknown(1007);
 
+/// A learner's answer to the digest of an unconfirmed tree in NEWLEADER (`machines/replica/member/wrong_trees.rs`).
+pub const TREE_COMPARED: PacketKind = PacketKind::Unknown(1008);
+
 /// The fields that ringkeeper adds to a lease request and to its answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Terms {

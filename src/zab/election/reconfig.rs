@@ -118,9 +118,9 @@ impl Election {
 
     /// Admits the sender as a candidate if it is a joiner that announces itself.
     pub(super) fn admit_announced_joiner(&mut self, from: ServerId, notification: &Notification) {
-        let parts = self
-            .differing_view_text(notification)
-            .and_then(|text| text.trim_start_matches(WITHDRAWN_PREFIX).strip_prefix(CANDIDATE_PREFIX)?.split_once('\n'));
+        let parts = self.differing_view_text(notification).and_then(|text| {
+            text.trim_start_matches(WITHDRAWN_PREFIX).strip_prefix(CANDIDATE_PREFIX)?.split_once('\n')
+        });
         if let Some((line, config)) = parts
             && config == self.config
             && let Ok(joiner) = Member::parse(line)

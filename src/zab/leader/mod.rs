@@ -55,6 +55,8 @@ pub enum LeaderEffect {
     Activated { designated: Option<ServerId> },
     /// The successor in a handover is ready to lead. This answers [`Leader::prepare`].
     Prepared { successor: ServerId },
+    /// A voter has compared its tree with the digest in NEWLEADER. The answer's content is up to the caller.
+    TreeCompared { voter: ServerId, answer: Bytes },
     /// A quorum still follows this server: the oldest [`Leader::sync_own`] may be answered.
     Confirmed,
     /// Ask the oracle, then [`Leader::on_oracle`].

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ringkeeper_wire::base::{Instant, LinkId};
-use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::lease::{TREE_COMPARED, Terms};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::codec::succession;
 use ringkeeper_wire::codec::touches::{TOUCHES, Touches};
@@ -78,6 +78,10 @@ impl Leader {
             // The learner agrees to lead next, in a handover.
             succession::PREPARE if learner.stage == LinkStage::Live => {
                 out.push(LeaderEffect::Prepared { successor: learner.server });
+            }
+            TREE_COMPARED if learner.votes => {
+                out.push(LeaderEffect::TreeCompared { voter: learner.server, answer: packet.data.unwrap_or_default() });
+                return Ok(());
             }
             // The learner's table of each session's last activity.
             TOUCHES if learner.stage == LinkStage::Live => {

@@ -27,7 +27,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid};
-use ringkeeper_wire::codec::lease::{DURABLE, SECRET_NOTICE, Terms};
+use ringkeeper_wire::codec::lease::{DURABLE, SECRET_NOTICE, TREE_COMPARED, Terms};
 use ringkeeper_wire::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
     Revalidated, encode_touches,
@@ -678,6 +678,11 @@ impl Learner {
     /// Sends a notice about the session secret. Only a leader that has asked for notices understands it.
     pub fn send_notice(&self, notice: Bytes, out: &mut Vec<LearnerEffect>) {
         self.send(&Packet::with(SECRET_NOTICE, Zxid::NONE, notice), out);
+    }
+
+    /// Tells the leader how this server's tree compares with the digest in NEWLEADER.
+    pub fn send_comparison(&self, answer: &[u8], out: &mut Vec<LearnerEffect>) {
+        self.send(&Packet::with(TREE_COMPARED, Zxid::NONE, Bytes::copy_from_slice(answer)), out);
     }
 
     /// Asks for the notes on who made each transaction, unless that has been done.

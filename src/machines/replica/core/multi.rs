@@ -3,11 +3,11 @@
 //! Each operation is validated and applied before the next. If an operation fails, the tree rolls back to a savepoint.
 //! ZK: PrepRequestProcessor.pRequestHelper, case multi.
 
-use ringkeeper_state::tree::acl::Verdicts;
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::mail::{Body, Changes, Submit};
 use ringkeeper_state::prep::Prep;
 use ringkeeper_state::tree::PREFETCHED;
+use ringkeeper_state::tree::acl::Verdicts;
 use ringkeeper_wire::base::{ErrorCode, Now};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{failed_multi, multi_end};

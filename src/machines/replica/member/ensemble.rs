@@ -13,7 +13,7 @@ use super::events::Context;
 use super::known_commits::KnownCommits;
 use super::learner::dialling::Connector;
 use super::reconfig::membership::Membership;
-use super::wrong_trees::UnconfirmedCopy;
+use super::wrong_trees::TreeTrust;
 use crate::replica::recovery::CommitsOnDisk;
 
 pub(crate) struct Ensemble {
@@ -29,7 +29,8 @@ pub(crate) struct Ensemble {
     pub connector: Connector,
     /// The protocol extensions that each member has been seen to support.
     pub peers: Peers,
-    pub copy: UnconfirmedCopy,
+    /// How sure this member is that its tree is right.
+    pub trust: TreeTrust,
     /// How far this member's data is committed, and whether the leader lacks any of that.
     pub commits: KnownCommits,
 }
@@ -75,7 +76,7 @@ impl Ensemble {
             voting: Voting::new(&settings, now),
             connector: Connector::new(&settings, seed),
             peers: Peers::default(),
-            copy: UnconfirmedCopy::default(),
+            trust: TreeTrust::at_start(commits.trust),
             commits: KnownCommits::at_start(commits),
             settings,
         }

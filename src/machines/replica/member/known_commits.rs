@@ -15,7 +15,7 @@ use super::handlers::FollowHandler;
 use super::role::{Role, RoleExit};
 use crate::replica::core::Core;
 use crate::replica::recovery::CommitsOnDisk;
-use ringkeeper_state::journal::EpochEnds;
+use ringkeeper_state::journal::{EpochEnds, Trust};
 
 pub(super) const WRITES_MISSING: &str =
     "the server has acknowledged writes that the ensemble lacks, and stays out of it";
@@ -64,7 +64,7 @@ enum Standing {
 
 impl KnownCommits {
     pub(crate) fn at_start(
-        CommitsOnDisk { recorded, proven, missing_after, epoch_ends }: CommitsOnDisk,
+        CommitsOnDisk { recorded, proven, missing_after, epoch_ends, .. }: CommitsOnDisk,
     ) -> KnownCommits {
         let through = recorded.map_or(proven, |recorded| recorded.max(proven));
         let missing = missing_after.filter(|after| *after < through && mark("a member stays out after a restart"));
@@ -295,7 +295,7 @@ impl FollowHandler<'_> {
         // A tree that came as a snapshot or by an import may have been wrong from the start, and the majority repairs
         // it. Only the writes that this member has logged since are beyond doubt.
         let has_logged_it = core.storage.snapshots.oldest().is_none_or(|oldest| oldest < *differing.end())
-            && !self.ensemble.copy.is_wrong;
+            && self.ensemble.trust.level != Trust::Differing;
         let lacks_writes = loaded.zxid < commits.through || is_accident && has_logged_it;
         if lacks_writes
             && commits.is_tracked

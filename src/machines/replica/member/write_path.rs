@@ -302,7 +302,11 @@ impl FollowHandler<'_> {
                 txn::encode(&mut encoded, header, txn, None);
                 without_digest = Some(encoded);
             }
-            DigestCheck::LeaveLeader => {
+            DigestCheck::GiveUpTree => {
+                self.ensemble.voting.distrust_tree();
+                return Err(self.ensemble.give_up_tree());
+            }
+            DigestCheck::Dispute => {
                 self.ensemble.voting.record_digest_mismatch(zxid);
                 return Err(bad_proposal(zxid, "the tree's digest differs from the leader's"));
             }

@@ -2,7 +2,7 @@
 //!
 //! Neither the journal nor a snapshot records that, and both may end with proposals that never had a quorum.
 
-use ringkeeper_state::journal::{EpochEnds, JournalPosition, JournalProgress};
+use ringkeeper_state::journal::{EpochEnds, JournalPosition, JournalProgress, Trust};
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::marks::mark;
 
@@ -18,6 +18,7 @@ pub(crate) struct CommitsOnDisk {
     /// As [`JournalProgress::missing_after`].
     pub missing_after: Option<Zxid>,
     pub epoch_ends: EpochEnds,
+    pub trust: Trust,
 }
 
 impl CommitsOnDisk {
@@ -45,6 +46,12 @@ impl CommitsOnDisk {
             proven: proven.unwrap_or(Zxid::ZERO),
             missing_after: current().find_map(|progress| progress.missing_after),
             epoch_ends: current().next().map(|progress| progress.epoch_ends).unwrap_or_default(),
+            // Without a current file, the server has stopped just after a snapshot replaced its data.
+            trust: match current().map(|progress| progress.trust).min() {
+                Some(trust) if mark("the trust in a tree outlasts a restart") => trust,
+                None if !progress_files.is_empty() => Trust::Unconfirmed,
+                _ => Trust::Confirmed,
+            },
         }
     }
 }

@@ -1,15 +1,18 @@
-//! Tests a follower whose leader sends a wrong snapshot with a valid signature, as Apache and older releases can.
+//! Tests a member that was sent a wrong snapshot with a valid signature, as Apache can send one.
 
+use ringkeeper_state::journal::Trust;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Service, SurveyKind};
 use ringkeeper_state::snapshot::StreamChunks;
 use ringkeeper_wire::base::LinkId;
+use ringkeeper_wire::codec::lease::TREE_COMPARED;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind, Revalidated};
+use ringkeeper_wire::codec::succession;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, TxnDigest};
 use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
 use ringkeeper_wire::marks;
 
-use super::member_rig::{Rig, kinds, record};
+use super::member_rig::{Rig, ack_epoch, kinds, learner_info, record};
 use super::*;
 
 /// Plays the leader of `epoch` with an empty tree, from the member's connection on.
@@ -71,14 +74,46 @@ fn after_a_snapshot() -> (Rig, Leader) {
     (rig, leader)
 }
 
-/// A member that has fetched its second wrong snapshot, and has found that out.
-fn with_a_wrong_tree() -> (Rig, Leader) {
+/// A member that has found a mismatch between its copy and the digests of an Apache leader.
+fn with_a_differing_tree() -> (Rig, Leader) {
     let (mut rig, mut leader) = after_a_snapshot();
-    assert!(leader.commit(&mut rig, 1) && leader.is_left(&mut rig, &[2, 3]));
-    rig.elect(2);
-    let (mut leader, was_asked) = Leader::send_snapshot(&mut rig, 1, leader.last);
-    assert!(was_asked && leader.commit(&mut rig, 1));
+    rig.receive(leader.link, &Revalidated { session: SessionId::NONE, valid: false }.packet());
+    // Apache's digest may be wrong for a moment, so the member does not leave at once.
+    assert!(leader.commit(&mut rig, 1) && !leader.is_left(&mut rig, &[2, 3]));
     (rig, leader)
+}
+
+fn trust_on_disk(rig: &Rig) -> Trust {
+    rig.replica.progress().unwrap().trust
+}
+
+/// Server 3 leads epoch 2, with a digest that is off by `error`. Returns the link, and what answers NEWLEADER.
+fn meet_a_leader(rig: &mut Rig, old: &Leader, error: i64, trust: char) -> (LinkId, Vec<Packet>) {
+    rig.lost(old.link);
+    rig.elect(3);
+    let (link, _) = rig.handshake(2);
+    rig.receive(link, &Packet::bare(PacketKind::Diff, old.last));
+    let text = format!("version=0\n#tree={} {trust} 0\n", rig.replica.tree().digest() + error);
+    rig.receive(link, &Packet::with(PacketKind::NewLeader, Zxid::begin_of(2), text.into()));
+    (link, rig.sent(link))
+}
+
+/// The member leads epoch 2, and server 2 follows with this answer to NEWLEADER. Returns the link.
+fn lead_a_follower(rig: &mut Rig, old: &Leader, answer: &'static [u8]) -> LinkId {
+    rig.lost(old.link);
+    rig.elect(1);
+    let (link, begin) = (rig.accepted(PeerPort::Quorum), Zxid::begin_of(2));
+    for packet in [
+        learner_info(PacketKind::FollowerInfo, 2, 1),
+        ack_epoch(old.last.0, 1),
+        Packet::with(TREE_COMPARED, Zxid::NONE, answer.into()),
+        Packet::bare(PacketKind::Ack, begin),
+        Packet::with(PacketKind::Ack, begin, succession::MARK.into()),
+    ] {
+        rig.receive(link, &packet);
+    }
+    rig.wait(50);
+    link
 }
 
 fn mismatch_count(rig: &mut Rig) -> u64 {
@@ -93,7 +128,7 @@ fn a_mismatch_after_a_snapshot_is_counted_under_either_kind_of_leader() {
             if is_apache {
                 rig.receive(leader.link, &Revalidated { session: SessionId::NONE, valid: false }.packet());
             }
-            assert!(leader.commit(&mut rig, 1));
+            leader.commit(&mut rig, 1);
             mismatch_count(&mut rig)
         };
         assert_eq!(count(), 1);
@@ -102,73 +137,85 @@ fn a_mismatch_after_a_snapshot_is_counted_under_either_kind_of_leader() {
 }
 
 #[test]
-fn a_member_keeps_the_second_wrong_snapshot_and_can_replay_what_it_acknowledges() {
-    let (mut rig, mut leader) = with_a_wrong_tree();
-    assert!(leader.commit(&mut rig, 1) && !leader.is_left(&mut rig, &[2, 3]));
-    assert_eq!((rig.replica.service(), mismatch_count(&mut rig)), (Service::Everybody, 3));
+fn a_member_can_replay_what_it_acknowledges_under_apache() {
+    let (mut rig, mut leader) = with_a_differing_tree();
+    assert!(leader.commit(&mut rig, 1));
+    assert_eq!((rig.replica.service(), trust_on_disk(&rig)), (Service::Everybody, Trust::Differing));
     let replayed = reload(&rig.disk, &rig.replica.core.settings, rig.replica.last_durable()).unwrap();
     assert_eq!(replayed.zxid, leader.last);
 }
 
 #[test]
-fn the_next_leader_is_asked_for_a_snapshot() {
-    let (mut rig, leader) = with_a_wrong_tree();
-    rig.lost(leader.link);
-    rig.elect(3);
-    let (link, _) = rig.handshake(2);
-    rig.receive(link, &Packet::bare(PacketKind::Diff, leader.last));
-    rig.finish(link, 2);
-    let mut leader = Leader { link, last: Zxid::begin_of(2) };
-    assert!(leader.commit(&mut rig, 1) && leader.is_left(&mut rig, &[2, 3]));
-    rig.elect(3);
-    assert!(Leader::send_snapshot(&mut rig, 2, leader.last).1);
+fn an_apache_leader_is_asked_for_one_more_snapshot() {
+    let (mut rig, mut leader) = with_a_differing_tree();
+    let mut is_left_within_20_s = |rig: &mut Rig, leader: &mut Leader| {
+        rig.receive(leader.link, &Revalidated { session: SessionId::NONE, valid: false }.packet());
+        (0..10).any(|_| !leader.commit(rig, 1) || leader.is_left(rig, &[2, 3]))
+    };
+    assert!(is_left_within_20_s(&mut rig, &mut leader));
+    rig.elect(2);
+    let (mut leader, was_asked) = Leader::send_snapshot(&mut rig, 1, leader.last);
+    assert!(was_asked && !is_left_within_20_s(&mut rig, &mut leader));
 }
 
 #[test]
-fn a_member_with_a_wrong_tree_stays_while_the_quorum_needs_it() {
+fn a_copy_gives_way_to_a_digest_without_a_majority() {
     let (mut rig, mut leader) = after_a_snapshot();
-    assert!(leader.commit(&mut rig, 1) && !leader.is_left(&mut rig, &[2]));
-    assert!(leader.is_left(&mut rig, &[2, 3]));
+    assert_eq!(trust_on_disk(&rig), Trust::Unconfirmed);
+    assert!(!leader.commit(&mut rig, 1) && rig.closed.contains(&leader.link));
+    assert_eq!(rig.replica.service(), Service::Nobody);
+    rig.wait(50);
+    assert!(Leader::send_snapshot(&mut rig, 1, leader.last).1);
 }
 
 #[test]
-fn after_one_matching_digest_a_mismatch_is_a_dispute_again() {
-    let (mut rig, mut leader) = with_a_wrong_tree();
-    assert!(leader.commit(&mut rig, 0));
-    assert!(!leader.commit(&mut rig, 1) && leader.is_left(&mut rig, &[]));
-}
-
-#[test]
-fn a_leader_with_a_wrong_tree_sends_no_digests() {
-    let (mut rig, leader) = with_a_wrong_tree();
-    assert!(rig.replica.core.digest().is_some());
-    rig.lost(leader.link);
-    rig.elect(1);
-    assert!(rig.replica.core.digest().is_none());
-}
-
-#[test]
-fn a_copy_that_differs_from_an_apache_leader_leads_without_digests() {
-    let (mut rig, mut leader) = after_a_snapshot();
-    rig.receive(leader.link, &Revalidated { session: SessionId::NONE, valid: false }.packet());
-    // Apache's digest may be wrong for a moment, so the member does not leave at once.
-    assert!(leader.commit(&mut rig, 1) && !leader.is_left(&mut rig, &[2, 3]));
-    rig.lost(leader.link);
-    rig.elect(1);
-    assert!(rig.replica.core.digest().is_none());
-}
-
-#[test]
-fn a_leader_is_asked_again_once_another_server_has_led() {
-    let (mut rig, mut leader) = with_a_wrong_tree();
-    for (id, epoch) in [(3, 2), (2, 3)] {
-        rig.lost(leader.link);
-        rig.elect(id);
-        let (link, _) = rig.handshake(epoch);
-        rig.receive(link, &Packet::bare(PacketKind::Diff, leader.last));
-        rig.finish(link, epoch);
-        rig.wait(100);
-        leader = Leader { link, last: Zxid::begin_of(epoch) };
+fn a_copy_that_differs_from_a_confirmed_tree_acknowledges_nothing() {
+    for (mut rig, old) in [after_a_snapshot(), with_a_differing_tree()] {
+        let (link, answers) = meet_a_leader(&mut rig, &old, 1, 'c');
+        assert!(answers.is_empty() && rig.closed.contains(&link));
+        assert_eq!((rig.replica.service(), trust_on_disk(&rig)), (Service::Nobody, Trust::Differing));
+        assert_eq!(rig.handshake(2).1.zxid, Zxid::NONE, "it asks for a snapshot");
     }
-    assert!(leader.commit(&mut rig, 1) && leader.is_left(&mut rig, &[2, 3]));
+}
+
+#[test]
+fn only_a_confirmed_tree_confirms_a_copy() {
+    for (letter, trust) in [('c', Trust::Confirmed), ('u', Trust::Unconfirmed), ('d', Trust::Differing)] {
+        let (mut rig, old) = after_a_snapshot();
+        meet_a_leader(&mut rig, &old, 0, letter);
+        assert_eq!(trust_on_disk(&rig), trust);
+    }
+}
+
+#[test]
+fn a_confirmed_tree_stays_under_a_leader_with_a_wrong_copy() {
+    let (mut rig, mut old) = after_a_snapshot();
+    assert!(old.commit(&mut rig, 0));
+    let (_, answers) = meet_a_leader(&mut rig, &old, 1, 'u');
+    assert_eq!(Vec::from_iter(answers.iter().map(|it| it.kind)), [TREE_COMPARED, PacketKind::Ack]);
+    assert_eq!((answers[0].data.as_deref(), trust_on_disk(&rig)), (Some(&b"c\0"[..]), Trust::Confirmed));
+}
+
+#[test]
+fn after_one_matching_digest_a_mismatch_is_a_dispute() {
+    let (mut rig, mut leader) = after_a_snapshot();
+    assert!(leader.commit(&mut rig, 0) && !leader.commit(&mut rig, 1));
+    assert!(rig.replica.member().ensemble.voting.digest_mismatch_with(ServerId(2)).is_some());
+}
+
+#[test]
+fn a_leader_sends_digests_once_a_confirmed_voter_agrees() {
+    for (answer, sends_digests) in [(b"c\x01", true), (b"u\x01", false)] {
+        let (mut rig, old) = with_a_differing_tree();
+        lead_a_follower(&mut rig, &old, answer);
+        assert_eq!((rig.replica.core.digest().is_some(), rig.replica.service()), (sends_digests, Service::Everybody));
+    }
+}
+
+#[test]
+fn a_leader_with_a_wrong_copy_serves_nobody_and_hands_over() {
+    let (mut rig, old) = after_a_snapshot();
+    let link = lead_a_follower(&mut rig, &old, b"c\0");
+    assert_eq!((rig.replica.service(), trust_on_disk(&rig)), (Service::Nobody, Trust::Differing));
+    assert!(rig.sent(link).iter().any(|packet| packet.kind == succession::PREPARE));
 }

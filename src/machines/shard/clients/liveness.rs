@@ -140,7 +140,8 @@ impl ConnLease {
     fn close_deadline(&self, lease: &Lease, resumed_at: Instant, timeout_ms: i32) -> Instant {
         let patience_end = Lease::life(lease.led.min(lease.reported), timeout_ms - timeout_ms / 3);
         let is_lease_coming = resumed_at > lease.led && mark("a lease is awaited after a pause");
-        let deadline = if is_lease_coming { patience_end.max(resumed_at.plus_ms(AFTER_PAUSE_MS)) } else { patience_end };
+        let deadline =
+            if is_lease_coming { patience_end.max(resumed_at.plus_ms(AFTER_PAUSE_MS)) } else { patience_end };
         deadline.min(Lease::life(self.last_confirmed_touch(lease), timeout_ms))
     }
 }
@@ -230,7 +231,8 @@ impl Liveness {
             self.release_output(c, now.mono, out);
             return false;
         }
-        if now.mono < conn_lease.close_deadline(lease, self.resumed_at, c.timeout_ms) && withhold(c, &mut self.withheld) {
+        if now.mono < conn_lease.close_deadline(lease, self.resumed_at, c.timeout_ms) && withhold(c, &mut self.withheld)
+        {
             return false;
         }
         let has_output = c.has_unsent();

@@ -116,8 +116,7 @@ impl ReadHandler<'_> {
         let settings = self.settings;
         let metrics = &mut self.counters.metrics;
         let c = conns.get_mut(conn)?;
-        let (view, start) =
-            (ClientView::new(tree, &settings.auth, access, &c.ids, &c.peer), c.output.len());
+        let (view, start) = (ClientView::new(tree, &settings.auth, access, &c.ids, &c.peer), c.output.len());
         // Check the access rules only once. Only the first call for a request has `Claim::Evict`.
         let allowed = view.check_rules(|| matches!(claim, Claim::Evict).then_some((Action::Read, &*page.path)));
         let parent = if page.limit > 0 {

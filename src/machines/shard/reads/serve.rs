@@ -294,7 +294,13 @@ pub(crate) struct ClientView<'a> {
 
 impl<'a> ClientView<'a> {
     #[inline(always)]
-    pub(crate) fn new(tree: &'a Tree, rules: &'a AuthRules, access: &'a Access, ids: &'a [Id], peer: &'a SocketAddr) -> ClientView<'a> {
+    pub(crate) fn new(
+        tree: &'a Tree,
+        rules: &'a AuthRules,
+        access: &'a Access,
+        ids: &'a [Id],
+        peer: &'a SocketAddr,
+    ) -> ClientView<'a> {
         ClientView { tree, rules, ids, peer, access, verdicts: acl::Verdicts::default() }
     }
 

@@ -79,7 +79,13 @@ impl ReadHandler<'_> {
         self.clients.budget.charge(count as Cost * WATCH_COST);
         let verdicts = acl::Verdicts::default();
         for (list, at) in rest.watches.drain(..count) {
-            self.restore_watch(conn, list, &rest.paths[at.start as usize..at.end as usize], rest.last_seen_zxid, &verdicts);
+            self.restore_watch(
+                conn,
+                list,
+                &rest.paths[at.start as usize..at.end as usize],
+                rest.last_seen_zxid,
+                &verdicts,
+            );
         }
         let c = self.clients.conns.get_mut(conn)?;
         if !rest.watches.is_empty() {
@@ -93,7 +99,14 @@ impl ReadHandler<'_> {
 
     /// Restores one watch, or sends the event that it missed after zxid `last_seen_zxid`. Skips an invalid path (parity
     /// UB-08). Sends no event for a znode that the client may not read (parity UB-07).
-    fn restore_watch(&mut self, conn: ConnId, list: WatchList, path: &str, last_seen_zxid: Zxid, verdicts: &acl::Verdicts) {
+    fn restore_watch(
+        &mut self,
+        conn: ConnId,
+        list: WatchList,
+        path: &str,
+        last_seen_zxid: Zxid,
+        verdicts: &acl::Verdicts,
+    ) {
         if !path::is_valid(path) {
             return;
         }
@@ -118,7 +131,8 @@ impl ReadHandler<'_> {
         };
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         let may_read = node.is_none_or(|node| {
-            node.acl_id() == AclId::OPEN || verdicts.permits((node.acl_id(), node.acl()), &c.ids, Perms::READ, &self.settings.auth)
+            node.acl_id() == AclId::OPEN
+                || verdicts.permits((node.acl_id(), node.acl()), &c.ids, Perms::READ, &self.settings.auth)
         });
         if may_read {
             let start = c.output.len();

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use ringkeeper_state::tree::auth::AuthRules;
-use ringkeeper_wire::base::Acl;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
+use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_state::tree::{AclId, Change, Znode, ZnodeKind, acl};
 use ringkeeper_state::watch::Watcher;
+use ringkeeper_wire::base::Acl;
 use ringkeeper_wire::base::{Now, Perms, ShardId, Zxid, limits, path};
 use ringkeeper_wire::codec::reply::{self, EventKind};
 use ringkeeper_wire::marks::mark;
 
+use crate::shard::clients::conn::Conn;
 use crate::shard::clients::liveness::is_ping_overdue;
 use crate::shard::handlers::ChangeHandler;
-use crate::shard::clients::conn::Conn;
 use crate::shard::limits::budget::{self, Cost, EVENT_COST};
 use crate::shard::{Effects, schedule_send};
 

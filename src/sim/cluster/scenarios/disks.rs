@@ -467,6 +467,29 @@ fn a_verification_on_full_disks_outlasts_the_members_roles() {
     });
 }
 
+/// A follower is short of space, and loses its leader while it verifies a snapshot. That verification must be enough for
+/// the purge, because the follower has seen the snapshot committed.
+/// Without the marked branch, invariant 39 fails (service resumes after the faults).
+#[test]
+fn a_member_loses_its_leader_while_it_verifies_a_snapshot() {
+    let plan = Plan { disk_bytes: Some(100 << 20), ..fault_free_plan() };
+    scenario(&plan, "a known commit outlasts its leader", Invariant(39), |s| {
+        let [leader, follower, other] = s.roles();
+        s.connect_to(leader)?;
+        for _ in 0..6 {
+            (0..3).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
+            s.snapshot(follower)?;
+        }
+        s.plan.read_back_us = 5_000_000;
+        s.plan.disk_bytes = Some(s.free_space(follower).volumes[0].own * 5 / 4);
+        let snapshot_count = |s: &Script| s.members[follower].disk.snapshot_zxids().len();
+        let count_before = snapshot_count(s);
+        s.wait_ms(3_000)?;
+        [leader, other].into_iter().for_each(|member| s.stop(member));
+        s.within_ms_or_violate(5_000, 39, |s| s.until("the follower has purged", |s| snapshot_count(s) < count_before))
+    });
+}
+
 /// Verifying new snapshots takes a minute. The purge must rely on an older, verified snapshot, so that no write waits
 /// over 1 s.
 /// Without the marked branch, invariant 62 fails (a short fault closes no connection).

@@ -23,7 +23,7 @@ fn a_candidate_sends_and_receives_nothing() {
         Invariant(40),
         |s| {
             // Make the winner act like Apache ZooKeeper, which stays a candidate even if no follower reaches it.
-            marks::switch_off("a leader without followers steps back");
+            marks::switch_off("a server yields after its failed term");
             s.make_leader(0)?;
             let epoch = s.epoch();
             s.restart(0)?;
@@ -107,7 +107,7 @@ fn a_leader_stops_receiving_before_up_to_date() {
 #[test]
 fn the_disk_of_a_successor_is_slower_than_a_short_init_limit() {
     let plan = Plan { tick_ms: 100, init_limit: 5, ..fault_free_plan() };
-    scenario(&plan, "a slow leader gives up before initLimit", Invariant(40), |s| {
+    scenario(&plan, "a server yields after its failed term", Invariant(40), |s| {
         // Member 2 wins every election that it takes part in.
         s.make_leader(0)?;
         s.slow_down_disk_ms(2, 600);
@@ -183,7 +183,7 @@ fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
     for fault in [LastingFault::DiskHangs, LastingFault::DiskIsFull] {
         scenario(
             &Plan { votes: vec![true; 5], ..fault_free_plan() },
-            "a slow server waits for a whole minority",
+            "a server yields after its failed term",
             Invariant(40),
             |s| {
                 s.make_leader(0)?;
@@ -458,4 +458,31 @@ fn an_observer_loses_the_new_leader_during_its_synchronization() {
         };
         seeds().for_each(|seed| assert_no_violation(run_script(seed, &plan, &scripted_steps)));
     }
+}
+
+/// One write stalls each leader that is sent it, before that leader has ordered it. No third leader may get it.
+/// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
+#[test]
+fn a_write_stalls_every_leader() {
+    scenario(&fault_free_plan(), "no write is sent to a third leader", Invariant(40), |s| {
+        s.make_leader(2)?;
+        s.connect_to(0)?;
+        s.wait_ms(200)?;
+        s.send_request(set(b"stalls its leader"));
+        for _ in 0..2 {
+            let ([leader], epoch) = (s.roles(), s.epoch());
+            s.block_one_way(0, leader);
+            s.wait_ms(20)?;
+            s.stop(leader);
+            s.heal();
+            s.wait_ms(10)?;
+            s.boot(leader)?;
+            s.until("member 0 follows the next leader", |s| s.epoch() > epoch && s.serves(0))?;
+        }
+        s.wait_ms(1_000)?;
+        match s.clients[CLIENT].state {
+            ClientState::Up => Err(violation!([40], "a third leader was sent the write")),
+            _ => s.connect_to(0).and_then(|()| s.write(b"in the same session")),
+        }
+    });
 }

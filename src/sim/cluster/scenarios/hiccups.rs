@@ -146,6 +146,41 @@ fn a_hiccup_lasts_half_of_a_session_timeout() {
     }
 }
 
+/// A client with a timeout of 4 s must stay connected through a pause of 1.8 s or a partition of 1.5 s. It must also
+/// stay if it was idle for as long as a client library is between two pings.
+/// Without the marked branch, invariant 62 fails (a short fault closes no connection).
+#[test]
+fn a_hiccup_outlasts_the_lease_of_a_short_session() {
+    for (hiccup, lasts_ms) in [(Hiccup::Pause, 1_800), (Hiccup::Cut, 1_500)] {
+        for (victims, idle_ms) in [(0..1, 0), (1..2, 0), (0..3, 0), (1..2, 1_200), (0..3, 1_200)] {
+            scenario(&fault_free_plan(), "output waits for a new lease", Invariant(62), |s| {
+                let members = &s.roles::<3>()[victims.clone()];
+                s.connect_with_timeout(members[0], 4_000)?;
+                s.write(b"before the hiccup")?;
+                s.wait_ms(100 + idle_ms)?;
+                s.inject_hiccup(hiccup, members, lasts_ms * 1000);
+                s.wait_ms(1_400)?;
+                s.within_ms_or_violate(1_500, 62, |s| s.write(b"on the same connection"))
+            });
+        }
+    }
+}
+
+/// A follower wakes up after two thirds of its client's timeout. A new lease is only one round trip away.
+/// Without the marked branch, invariant 62 fails (a short fault closes no connection).
+#[test]
+fn a_member_wakes_up_when_it_would_have_closed_a_connection() {
+    scenario(&fault_free_plan(), "a lease is awaited after a pause", Invariant(62), |s| {
+        let [_, follower] = s.roles();
+        s.connect_with_timeout(follower, 4_000)?;
+        s.write(b"before the pause")?;
+        s.wait_ms(100)?;
+        s.pause_ms(follower, 2_700);
+        s.wait_ms(2_000)?;
+        s.within_ms_or_violate(1_200, 62, |s| s.write(b"on the same connection"))
+    });
+}
+
 /// A follower's lease runs out during a pause, with an event queued for sending. It must hold the event back and keep
 /// the connection.
 /// Without the marked branch, invariant 62 fails (a short fault closes no connection).

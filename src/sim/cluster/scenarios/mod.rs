@@ -20,6 +20,7 @@ mod memory;
 mod one_member;
 mod passwords;
 mod promises;
+mod reconfigurations;
 mod recovery;
 mod rollbacks;
 mod round_trips;

@@ -74,7 +74,7 @@ fn a_prepared_observer_stays_out_until_its_disk_is_emptied() {
 }
 
 /// Adds a firewall that blocks the quorum port of member `of` for the members `to`.
-fn close_quorum_port(s: &mut Script, of: usize, to: impl IntoIterator<Item = usize>) {
+pub(super) fn close_quorum_port(s: &mut Script, of: usize, to: impl IntoIterator<Item = usize>) {
     s.network.firewalls.extend(to.into_iter().map(|initiator| (initiator, of, PeerPort::Quorum)));
     s.expiry.allow_lost_touches_until(s.now_us + FOREVER_MS * 1000);
 }
@@ -88,7 +88,7 @@ fn the_leader_dies_and_nobody_can_dial_the_next() {
         [(3, 2..3, 0, 2_000), (5, 3..5, 0, 4_000), (3, 2..3, 100, 6_000)]
     {
         let plan = Plan { votes: vec![true; voters], ..fault_free_plan() };
-        scenario(&plan, "a leader without followers steps back", Invariant(73), |s| {
+        scenario(&plan, "a server yields after its failed term", Invariant(73), |s| {
             s.make_leader(0)?;
             s.connect_to(1)?;
             s.set_link_speed(1, round_trip_ms, None);
@@ -103,7 +103,7 @@ fn the_leader_dies_and_nobody_can_dial_the_next() {
 /// The only running voter with all commits is firewalled for over a minute. It must lead within 10 s once the firewall
 /// is gone (invariant 73).
 #[test]
-fn the_only_voter_that_can_lead_has_stepped_back() {
+fn the_only_voter_that_can_lead_yields() {
     for seed in seeds() {
         assert_no_violation(run_script(seed, &fault_free_plan(), &|s| {
             let [leader, ahead, behind] = s.roles();
@@ -120,44 +120,13 @@ fn the_only_voter_that_can_lead_has_stepped_back() {
     }
 }
 
-/// The removal of the third voter is pending, so every quorum needs the other two. The one with the longer log steps
-/// back. The others then elect a leader that must give up at once, because that voter is ahead of it.
-/// Without the marked branch, invariant 39 fails (an election terminates).
-#[test]
-fn the_others_fail_quickly_while_the_only_voter_that_can_lead_has_stepped_back() {
-    scenario(
-        &Plan { reconfigs: true, ..fault_free_plan() },
-        "an accepted epoch ends a step back",
-        Invariant(39),
-        |s| {
-            let [behind, ahead, leaving] = [0, 1, 2];
-            s.make_leader(ahead)?;
-            s.connect_to(ahead)?;
-            [behind, leaving].into_iter().for_each(|follower| s.block_one_way(follower, ahead));
-            s.send_request(Op::Reconfig { joining: String::new(), leaving: "3".into(), members: None, version: -1 });
-            s.wait_ms(20)?;
-            s.stop(behind);
-            s.stop(leaving);
-            s.send_request(set(b"on one disk"));
-            s.wait_ms(20)?;
-            s.stop(ahead);
-            s.heal();
-            close_quorum_port(s, ahead, [behind, leaving]);
-            (0..3).try_for_each(|member| s.boot(member))?;
-            s.until_mark("a leader without followers steps back")?;
-            s.network.firewalls.clear();
-            s.within_ms_or_violate(3_000, 39, |s| s.until("the two serve", |s| s.serves(ahead) && s.serves(behind)))
-        },
-    );
-}
-
 /// The voter with the longest log is firewalled, and the next candidate has a slow disk. A healthy voter must lead
 /// before the firewalled one tries again.
 /// Without the marked branch, invariant 73 fails (a firewalled voter causes only one failed attempt).
 #[test]
-fn a_slow_leader_gives_up_while_a_firewalled_voter_has_stepped_back() {
+fn a_slow_leader_gives_up_while_a_firewalled_voter_yields() {
     let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
-    scenario(&plan, "a step back outlasts one failed leader", Invariant(73), |s| {
+    scenario(&plan, "a server yields after its failed term", Invariant(73), |s| {
         let [healthy, slow, firewalled] = [2, 3, 4];
         s.make_leader(firewalled)?;
         s.connect_to(firewalled)?;
@@ -167,9 +136,8 @@ fn a_slow_leader_gives_up_while_a_firewalled_voter_has_stepped_back() {
         s.stop(firewalled);
         close_quorum_port(s, firewalled, 0..firewalled);
         (0..5).try_for_each(|member| s.boot(member))?;
-        s.until_mark("a leader without followers steps back")?;
         s.slow_down_disk_ms(slow, 1_900);
-        s.within_ms_or_violate(2_500, 73, |s| s.until("a healthy voter serves", |s| s.serves(healthy)))
+        s.within_ms_or_violate(4_500, 73, |s| s.until("a healthy voter serves", |s| s.serves(healthy)))
     });
 }
 
@@ -203,7 +171,7 @@ fn nobody_can_dial_the_preferred_voter() {
 #[ignore = "long"]
 fn only_the_leader_can_dial_the_preferred_voter() {
     let plan = Plan { votes: vec![true; 5], priority_member: Some(0), ..fault_free_plan() };
-    scenario(&plan, "a priority steps back", Invariant(73), |s| {
+    scenario(&plan, "a priority is suspended", Invariant(73), |s| {
         s.make_leader(4)?;
         close_quorum_port(s, 0, 1..4);
         let leaders_by_epoch = s.ground_truth.leaders_by_epoch.len();

@@ -127,7 +127,10 @@ impl Clients {
                 continue;
             }
             self.resubmitted.insert((origin, xid));
-            if lost_before.contains(&(origin, xid)) && mark("no write is sent to a third leader") && closed.insert(origin) {
+            if lost_before.contains(&(origin, xid))
+                && mark("no write is sent to a third leader")
+                && closed.insert(origin)
+            {
                 if let Some(left_out) = cx.core.telemetry.log_throttle.allow(cx.now.mono) {
                     tracing::warn!(
                         code = "RK3105", %session, ?op, left_out,

@@ -77,8 +77,9 @@ impl SyncHandler<'_> {
         let request = if self.master.learners().has_notice() { ASKS_FOR_NOTICES } else { "" };
         match &mut self.master {
             Master::Leader(leader) => {
-                // NEWLEADER carries the list of servers, the membership key and the ends of the epochs.
-                let config = credentials.list_with_key(views.newest()) + &ends + request;
+                // NEWLEADER carries the list of servers, the membership key, the ends of the epochs and the digest.
+                let tree = self.ensemble.trust.line_for_learner(leader, cx.core);
+                let config = credentials.list_with_key(views.newest()) + &ends + &tree + request;
                 cx.steps.leader(|out| leader.follow(link, through, through, &config, out));
             }
             Master::OfObservers(master) => {

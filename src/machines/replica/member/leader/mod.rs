@@ -99,6 +99,7 @@ impl Member {
             }
             // A follower has agreed to take over the leadership.
             LeaderEffect::Prepared { successor } => self.epoch_change.on_successor_prepared(successor, cx.now.mono),
+            LeaderEffect::TreeCompared { voter, answer } => self.on_tree_compared(voter, &answer, cx),
             LeaderEffect::Established { epoch } => self.on_established(Epoch(epoch), cx),
             LeaderEffect::Commit { zxid, record } => {
                 for (zxid, record) in once((zxid, record)).chain(from_fn(|| cx.steps.pop_leaders_commit())) {
@@ -150,10 +151,14 @@ impl Member {
         if !serves && self.clients.service() == Service::Everybody {
             self.clients.give_up_hold("this server leads, and leaderServes is off", &mut self.epoch_change, cx);
         }
+        let is_tree_wrong = self.ensemble.trust.better_voter().is_some();
+        if is_tree_wrong {
+            self.clients.give_up_hold("this server's tree is wrong", &mut self.epoch_change, cx);
+        }
         self.ensemble.review_ttl_creates(leader, cx.core);
         // Decide whether to advertise ClickHouse Keeper's write operations, before clients connect.
         keeper::tick(leader, &mut self.clients, &mut self.epoch_change, cx);
-        self.clients.serve(if serves { Service::Everybody } else { Service::Nobody }, cx);
+        self.clients.serve(if serves && !is_tree_wrong { Service::Everybody } else { Service::Nobody }, cx);
         self.end_hold(epoch, cx);
     }
 

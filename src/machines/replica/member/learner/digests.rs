@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use ringkeeper_state::journal::Trust;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_wire::base::{Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, TxnDigest};
@@ -17,16 +18,12 @@ use crate::replica::core::Core;
 use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::RoleExit;
-use crate::replica::member::wrong_trees::UnconfirmedCopy;
 
 /// Apache's digest is wrong only while writes are outstanding. A mismatch that lasts this long is real.
 const PERSISTENT_MISMATCH_MS: u64 = 10_000;
 /// A mismatch is suspect too if no digest has matched since a DIFF, and no write has come for this long. The DIFF may
 /// have continued another lineage, whose writes have the same zxids.
 const IDLE_MISMATCH_MS: u64 = 1_000;
-/// Two followers may both have received a wrong snapshot. If they left together, the leader could lose its quorum. So
-/// they leave this far apart, in the order of their ids.
-const STAGGER_MS: u64 = 2_000;
 /// How often the voters are asked whom they follow during a lasting mismatch.
 const POLL_MS: u64 = 500;
 
@@ -37,8 +34,10 @@ pub(crate) enum DigestCheck {
     /// The digests differ, and the member stays. If the digest were logged, the same mismatch would fail the replay of
     /// the journal at the next start.
     LogWithoutDigest,
-    /// The transaction is not logged.
-    LeaveLeader,
+    /// Two confirmed trees differ, so the majority decides. The transaction is not logged.
+    Dispute,
+    /// This member's tree is not confirmed, so the leader's replaces it. The transaction is not logged.
+    GiveUpTree,
 }
 
 /// All digests of the leader from `since` to `last` have differed.
@@ -90,9 +89,12 @@ impl Digests {
         let Some(leader_digest) = leader_digest.filter(|leader_digest| leader_digest.version == DIGEST_VERSION) else {
             return DigestCheck::LogUnchanged;
         };
+        let is_confirmed = ensemble.trust.level == Trust::Confirmed;
         if leader_digest.tree == digest {
-            (self.is_fuzzy, self.mismatch, ensemble.copy) = (false, None, UnconfirmedCopy::default());
-            self.has_common_state = true;
+            (self.is_fuzzy, self.mismatch, self.has_common_state) = (false, None, true);
+            if !is_confirmed {
+                ensemble.trust.confirm();
+            }
             return DigestCheck::LogUnchanged;
         }
         // The leader's software may be unknown before UPTODATE, so any snapshot is treated as fuzzy.
@@ -100,7 +102,9 @@ impl Digests {
             return DigestCheck::LogWithoutDigest;
         }
         core.telemetry.metrics.count(Counter::DigestMismatchesCount);
-        ensemble.copy.is_wrong = ensemble.copy.exists;
+        if !is_confirmed {
+            ensemble.trust.level = Trust::Differing;
+        }
         if ensemble.leader_ability(learner) == Ability::PlainZab && mark("Apache's digest is advice") {
             if self.mismatch.is_none()
                 && let Some(left_out) = core.telemetry.log_throttle.allow(now)
@@ -113,25 +117,11 @@ impl Digests {
             self.extend_mismatch(now);
             return DigestCheck::LogWithoutDigest;
         }
-        if !ensemble.copy.exists {
-            tracing::error!(
-                code = "RK3201", %zxid, leader = leader_digest.tree, here = digest,
-                "the tree differs from the leader's"
-            );
-            return DigestCheck::LeaveLeader;
-        }
-        if self.mismatch.is_none() {
-            let next = match ensemble.copy.may_improve_under(ensemble.voting.leader()) {
-                true => "fetching another one as soon as the other voters are a quorum",
-                false => "still serving this tree. Restart only the leader, and check its RAM",
-            };
-            tracing::error!(
-                code = "RK3201", %zxid, leader = leader_digest.tree, here = digest,
-                "the tree that came as a snapshot differs from the leader's digest; {next}"
-            );
-        }
-        self.extend_mismatch(now);
-        DigestCheck::LogWithoutDigest
+        tracing::error!(
+            code = "RK3201", %zxid, leader = leader_digest.tree, here = digest,
+            "the tree differs from the leader's"
+        );
+        if is_confirmed { DigestCheck::Dispute } else { DigestCheck::GiveUpTree }
     }
 
     fn extend_mismatch(&mut self, now: Instant) {
@@ -167,38 +157,33 @@ impl Digests {
     }
 }
 
-/// After a lasting mismatch, leaves the leader to fetch a snapshot, but only if the leader keeps a quorum without this
+/// After a lasting mismatch, leaves an Apache leader to fetch a snapshot, but only if the leader keeps a quorum without this
 /// member. Returning `Err` ends the role.
 ///
-/// Under Apache, other ringkeeper voters may have the same mismatch, and must not all leave at once. So a member relies
+/// Other ringkeeper voters may have the same mismatch, and must not all leave at once. So a member relies
 /// only on Apache voters and on voters with a lower id. For example, with Apache leader 3, server 2 may leave because 1
-/// and 3 are a quorum. Server 1 stays, because it cannot rely on 2. Under a ringkeeper leader, any voter counts.
+/// and 3 are a quorum. Server 1 stays, because it cannot rely on 2.
 pub(crate) fn resync_if_quorum_remains(
     following: &mut Following,
     ensemble: &mut Ensemble,
     cx: &mut Context<'_>,
 ) -> Result<(), RoleExit> {
     let leader = ensemble.voting.leader();
-    if !following.is_up_to_date() || !ensemble.copy.may_improve_under(leader) {
+    if !following.is_up_to_date() || !ensemble.trust.may_improve_under(leader) {
         return Ok(());
     }
-    let is_copy_wrong = ensemble.copy.is_wrong && ensemble.leader_ability(&following.learner) != Ability::PlainZab;
     let has_common_state = following.digests.has_common_state;
     let is_due = |mismatch: &Mismatch| {
-        if !is_copy_wrong {
-            return mismatch.last.millis_since(mismatch.since) >= PERSISTENT_MISMATCH_MS
-                || !has_common_state && cx.now.mono.millis_since(mismatch.last) >= IDLE_MISMATCH_MS;
-        }
-        let earlier = ensemble.settings.view.voters().filter(|voter| *voter != leader && *voter < ensemble.settings.me);
-        cx.now.mono.millis_since(mismatch.since) >= earlier.count() as u64 * STAGGER_MS
+        mismatch.last.millis_since(mismatch.since) >= PERSISTENT_MISMATCH_MS
+            || !has_common_state && cx.now.mono.millis_since(mismatch.last) >= IDLE_MISMATCH_MS
     };
     let Some(voters_with_leader) = following.digests.take_poll_result(is_due, cx.now.mono) else { return Ok(()) };
     let is_apache = |voter| ensemble.voting.mesh().is_unstamped(voter);
-    let is_reliable = |voter| is_copy_wrong || voter < ensemble.settings.me || is_apache(voter);
+    let is_reliable = |voter| voter < ensemble.settings.me || is_apache(voter);
     let stays = |voter| voters_with_leader.contains(&voter) && is_reliable(voter);
     if ensemble.settings.observer || ensemble.settings.view.has_quorum_of(stays) {
         ensemble.connector.ask_for_snapshot();
-        ensemble.copy.asked_leader = Some(leader);
+        ensemble.trust.asked_leader = Some(leader);
         return Err(RoleExit::dropping_clients(
             "the tree keeps differing from the leader's, so this server requests a snapshot",
         ));

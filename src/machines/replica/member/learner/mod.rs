@@ -198,6 +198,7 @@ impl Member {
         let text = String::from_utf8_lossy(config);
         if let Some(mut handler) = self.follow_handler() {
             handler.check_epoch_ends(&text, cx)?;
+            handler.compare_trees(&text, cx)?;
             handler.on_new_leader(config, cx);
         }
         self.greet_with_secret(&text, cx);

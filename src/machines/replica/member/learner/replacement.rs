@@ -15,7 +15,6 @@ use crate::replica::member::events::Context;
 use crate::replica::member::handlers::FollowHandler;
 use crate::replica::member::leader::learner_sync::LearnerSync;
 use crate::replica::member::role::{Role, RoleExit};
-use crate::replica::member::wrong_trees::UnconfirmedCopy;
 use crate::replica::{EpochFile, Reload, ReloadResult};
 
 const REPLACED: &str = "this server's data is replaced";
@@ -43,7 +42,7 @@ impl FollowHandler<'_> {
         self.following.sync.decide_old_file_retention(&loaded, is_contradicted, self.ensemble, cx.core);
         self.ensemble.commits.set_has_snapshot(true);
         self.following.digests.on_snapshot();
-        self.ensemble.copy.on_snapshot();
+        self.ensemble.trust.on_snapshot();
         cx.core.replace(loaded.into(), cx.out);
         self.clients.give_up_hold(REPLACED, epoch_change, cx);
         reset_derived_state(self.ensemble, self.learner_sync, cx);
@@ -56,9 +55,7 @@ impl Member {
     /// Installs a state that was reloaded from disk. The role that requested it may have ended, but no new role has
     /// started.
     pub(in super::super) fn reload(&mut self, ReloadResult { what, state }: ReloadResult, cx: &mut Context<'_>) {
-        // The reloaded tree may differ from the last snapshot that a leader sent. So forget what is known about that
-        // snapshot.
-        self.ensemble.copy = UnconfirmedCopy::default();
+        self.ensemble.trust.on_reloaded_from_disk();
         self.ensemble.commits.set_has_snapshot(false);
         match what {
             // Memory differed from the disk, after a snapshot that was not written or a digest mismatch.
@@ -140,6 +137,7 @@ impl Member {
     pub(in super::super) fn on_replacement_durable(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         self.data.may_vote = true;
         self.ensemble.commits.on_replacement_durable();
+        self.ensemble.trust.on_replacement_durable();
         let Role::Following(following) = &mut self.role else {
             // No Zab learner is left to write currentEpoch, so do it here. After a start with damaged data
             // (`may_file_be_stale`), the file may be behind the value in memory, so it is written even for the same

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use ringkeeper_state::journal::Trust;
 use ringkeeper_state::snapshot::{Loaded, StreamReader};
 use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
 use ringkeeper_wire::base::{WallMs, Zxid};
@@ -61,7 +62,8 @@ impl Synchronization {
         core: &Core,
     ) {
         let voting = &ensemble.voting;
-        let has_digest_differed = voting.digest_mismatch_with(voting.leader()).is_some() || ensemble.copy.is_wrong;
+        let has_digest_differed =
+            voting.digest_mismatch_with(voting.leader()).is_some() || ensemble.trust.level == Trust::Differing;
         // Dropping the proposals after this zxid is normal. With counter 0 it only marks the start of an epoch.
         let compared = ensemble.commits.compared_through(core);
         let ends_before_own_log = snapshot.zxid < compared && compared.counter() > 0;

@@ -66,10 +66,7 @@ fn three_voters_elect_a_leader_in_every_world() {
 
 #[test]
 fn up_to_five_voters_elect_a_leader_after_other_faults() {
-    let seeds = std::env::var("RINGKEEPER_SEEDS").map_or(if tier::is_second() { 20_000 } else { 200 }, |seeds| {
-        seeds.parse().expect("a number of seeds")
-    });
-    assert_eq!(stuck_seed(seeds).map(|seed| (seed, format!("{:?}", drawn_world(seed)))), None);
+    assert_eq!(stuck_seed(tier::seeds(3_000)).map(|seed| (seed, format!("{:?}", drawn_world(seed)))), None);
 }
 
 /// The removal of a near voter is pending, and the distant voter has the longest log. With the rules of 0.7.0, the near

@@ -25,7 +25,10 @@ enum Role {
     /// Between two roles, until the disk is idle.
     AwaitingDisk,
     Looking,
-    Following { leader: usize, leader_seen_at: u64 },
+    Following {
+        leader: usize,
+        leader_seen_at: u64,
+    },
     Leading(Term),
 }
 
