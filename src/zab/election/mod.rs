@@ -393,6 +393,7 @@ impl Election {
         }
         self.silent_leader = self.silent_leader.filter(|leader| *leader != from);
         self.compare_views(from, &notification, now);
+        self.note_if_awaited(&notification);
         let is_sender_looking = notification.state == PeerState::Looking;
         if self.state != PeerState::Looking {
             if is_sender_looking {
@@ -706,6 +707,6 @@ impl Election {
         self.elected.peer_epoch = epoch;
         self.candidacy.on_epoch_begun();
         self.attempts = attempts::Attempts::default();
-        self.own.is_ahead_of_elected = false;
+        (self.own.is_ahead_of_elected, self.own.is_awaited) = (false, false);
     }
 }

@@ -35,6 +35,9 @@ const CANDIDATE_PREFIX: &str = "#stands ";
 /// Precedes the line of a guest, which must connect before a requested `reconfig` can go ahead.
 const GUEST_PREFIX: &str = "#invites ";
 
+/// Precedes the id of a joiner whose vote the sender needs. An observer may not know that it is one.
+const AWAITED_PREFIX: &str = "#awaits ";
+
 /// Joiners are admitted only while there are fewer candidates than this.
 const CANDIDATES_MAX: usize = 256;
 
@@ -45,6 +48,8 @@ pub(super) struct OwnState {
     pub log_position: (Epoch, Zxid),
     /// A server with a shorter log than this one was elected, and no epoch has begun since.
     pub is_ahead_of_elected: bool,
+    /// A voter has named this server as a joiner, and no epoch has begun since.
+    pub is_awaited: bool,
     /// Our view with the hosts from another voter's view, where ours has wildcard addresses.
     view_with_hosts: Option<View>,
     /// The `server.N` line with the ports on which this server listens now.
@@ -112,8 +117,23 @@ impl Election {
                 let own = with_quorum_ports(listed, self.own.line.as_ref().unwrap_or(listed));
                 format!("{CANDIDATE_PREFIX}{}\n{}", own.to_text(), self.config)
             }
-            None => self.config.clone(),
+            None => {
+                let joiners =
+                    self.next_view.iter().flat_map(|next| next.voters()).filter(|id| !self.view.is_voter(*id));
+                joiners.map(|id| format!("{AWAITED_PREFIX}{id}\n")).chain([self.config.clone()]).collect()
+            }
         }
+    }
+
+    pub(super) fn note_if_awaited(&mut self, notification: &Notification) {
+        let text = self.differing_view_text(notification).unwrap_or_default();
+        let mut ids = text.lines().filter_map(|line| line.strip_prefix(AWAITED_PREFIX)?.parse().ok());
+        self.own.is_awaited |= ids.any(|id| ServerId(id) == self.me);
+    }
+
+    /// Whether the next leader may need this server for a quorum of a pending view.
+    pub fn is_awaited(&self) -> bool {
+        self.own.is_awaited
     }
 
     /// Admits the sender as a candidate if it is a joiner that announces itself.

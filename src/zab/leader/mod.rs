@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 pub use discovery::EPOCH_JUMP_MAX;
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::Chunks;
 use ringkeeper_wire::codec::touches::Touches;
 use ringkeeper_wire::marks::mark;

@@ -2,7 +2,7 @@
 
 use ringkeeper_state::mail::{Changes, SurveyKind};
 use ringkeeper_state::snapshot::StreamChunks;
-use ringkeeper_wire::codec::peer::{Packet, PacketKind};
+use ringkeeper_wire::codec::peer::{Packet, PacketKind, Revalidated};
 use ringkeeper_wire::codec::txn::{self, CreateKind, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
 
 use super::member_rig::Rig;
@@ -39,6 +39,8 @@ fn listed_writes(sent: fn(i64) -> Option<i64>) -> Vec<i64> {
         if proposal.zxid.counter() == 260 {
             rig.receive(link, &Packet::with(PacketKind::NewLeader, begin, Bytes::from_static(b"version=0")));
             rig.receive(link, &Packet::bare(PacketKind::UpToDate, Zxid::NONE));
+            // Only Apache sends fuzzy snapshots, and it answers a lease request like this.
+            rig.receive(link, &Revalidated { session: SessionId::NONE, valid: false }.packet());
         }
     }
     let listed = rig.replica.core.report(SurveyKind::Metrics, at(0)).digests;

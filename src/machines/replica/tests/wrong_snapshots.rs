@@ -148,7 +148,7 @@ fn a_member_can_replay_what_it_acknowledges_under_apache() {
 #[test]
 fn an_apache_leader_is_asked_for_one_more_snapshot() {
     let (mut rig, mut leader) = with_a_differing_tree();
-    let mut is_left_within_20_s = |rig: &mut Rig, leader: &mut Leader| {
+    let is_left_within_20_s = |rig: &mut Rig, leader: &mut Leader| {
         rig.receive(leader.link, &Revalidated { session: SessionId::NONE, valid: false }.packet());
         (0..10).any(|_| !leader.commit(rig, 1) || leader.is_left(rig, &[2, 3]))
     };

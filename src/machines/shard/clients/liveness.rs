@@ -222,6 +222,7 @@ impl Liveness {
         now: Now,
         out: &mut Effects,
     ) -> bool {
+        self.note_pause(now.mono);
         let Some(c) = clients.conns.get_mut(conn) else { return false };
         let (Some(lease), Some(conn_lease)) = (&self.lease, &mut c.lease) else {
             self.release_output(c, now.mono, out);
@@ -349,11 +350,15 @@ impl Liveness {
         }
     }
 
-    #[cold]
-    fn withhold_overdue(&mut self, clients: &mut Clients, now: Instant) {
+    fn note_pause(&mut self, now: Instant) {
         if now.millis_since(self.tick_due) > AFTER_PAUSE_MS {
             self.resumed_at = now;
         }
+    }
+
+    #[cold]
+    fn withhold_overdue(&mut self, clients: &mut Clients, now: Instant) {
+        self.note_pause(now);
         self.tick_due = now.plus_ms(2 * Shard::TICK_MS);
         for c in clients.conns.iter_mut().filter(|c| c.phase == Phase::Live) {
             if let (Some(lease), Some(conn_lease)) = (&self.lease, &mut c.lease)

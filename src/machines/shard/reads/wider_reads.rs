@@ -6,8 +6,8 @@
 //! large multiReads.
 
 use ringkeeper_state::mail::metrics::Limit;
-use ringkeeper_state::tree::{Change, ReadPoint, Tree, acl};
-use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, Now, Perms, Zxid, limits, path};
+use ringkeeper_state::tree::{Change, ReadPoint, Tree};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, Now, Zxid, limits, path};
 use ringkeeper_wire::codec::extension::{Details, Extension, Filter, List, ListForm, Read, announced};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::EventKind;

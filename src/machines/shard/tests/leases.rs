@@ -21,6 +21,14 @@ fn member() -> Rig {
     rig
 }
 
+/// Lets time pass without a pause of the shard.
+fn tick_for_ms(rig: &mut Rig, ms: u64) {
+    for _ in 0..ms / 50 {
+        rig.pass_ms(50);
+        rig.tick();
+    }
+}
+
 fn is_answered(rig: &mut Rig, conn: ConnId) -> bool {
     rig.send(conn, &ping());
     !rig.output(conn).is_empty()
@@ -35,8 +43,7 @@ fn without_news_of_a_quorum_a_third_of_the_timeout_is_served() {
     assert!(is_answered(&mut rig, busy) && !rig.is_closed(idle));
     rig.pass_ms(100);
     assert!(!is_answered(&mut rig, busy), "before any tick");
-    rig.pass_ms(3_100);
-    rig.tick();
+    tick_for_ms(&mut rig, 3_100);
     assert!(rig.out.close.is_empty());
     rig.pass_ms(100);
     assert!(!is_answered(&mut rig, busy));
@@ -173,15 +180,16 @@ fn a_stalled_shard_closes_nothing_before_it_has_read_its_newest_lease() {
 }
 
 #[test]
-fn a_short_session_needs_its_time_for_finding_another_member() {
+fn a_short_session_waits_two_thirds_of_its_timeout_for_a_lease() {
     let mut rig = member();
     let conn = rig.connect();
     rig.shard.clients.conns.get_mut(conn).unwrap().timeout_ms = 4_000;
     rig.pass_ms(3_300);
     renew(&mut rig);
     assert!(is_answered(&mut rig, conn));
-    rig.pass_ms(1_300);
-    rig.tick();
+    tick_for_ms(&mut rig, 2_550);
+    assert!(!rig.is_closed(conn));
+    tick_for_ms(&mut rig, 50);
     assert!(rig.is_closed(conn));
 }
 
@@ -259,8 +267,7 @@ fn a_queued_event_never_leaves_if_no_new_lease_comes() {
         rig.pass_ms(pause_ms);
         rig.end_turn();
         assert!(rig.output(conn).is_empty());
-        rig.pass_ms(8_000 - pause_ms);
-        rig.tick();
+        tick_for_ms(&mut rig, 8_400 - pause_ms);
         assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);
     }
 }
@@ -278,6 +285,8 @@ fn a_new_event_does_not_leave_after_a_pause_of_any_length() {
         rig.commit(&create("/a", b""));
         assert!(rig.output(conn).is_empty(), "after {pause_ms} ms");
         rig.tick();
+        assert_eq!(rig.is_closed(conn), pause_ms > 8_000, "the session may have expired");
+        tick_for_ms(&mut rig, 400);
         assert_eq!(rig.is_closed(conn), pause_ms > 3_500);
     }
 }
@@ -290,7 +299,7 @@ fn a_queued_reply_never_leaves_after_a_long_pause() {
     rig.pass_ms(8_000);
     rig.shard.withhold_after_pause(rig.now);
     assert!(rig.output(conn).is_empty());
-    rig.tick();
+    tick_for_ms(&mut rig, 400);
     assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);
 }
 

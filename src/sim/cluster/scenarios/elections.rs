@@ -134,13 +134,13 @@ fn a_leaders_disk_hangs_while_an_observer_is_promoted() {
 }
 
 /// A follower that feeds observers can no longer send, just as a quorum needs the promoted observer. The observer must
-/// find another source in time.
+/// go straight to the next leader.
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
 fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
     let votes = vec![true, true, true, false];
     let plan = Plan { votes, reconfigs: true, observer_masters: true, ..fault_free_plan() };
-    scenario(&plan, "each observer master is tried once", Invariant(40), |s| {
+    scenario(&plan, "an awaited observer dials the leader", Invariant(40), |s| {
         let [leader, master, _, observer] = s.roles();
         s.restart(master)?; // The observer moves to the other master, and will try this one next.
         s.wait_ms(2_000)?;
@@ -468,17 +468,17 @@ fn a_write_stalls_every_leader() {
         s.make_leader(2)?;
         s.connect_to(0)?;
         s.wait_ms(200)?;
+        let epoch = s.epoch();
+        s.block_one_way(0, 2);
         s.send_request(set(b"stalls its leader"));
-        for _ in 0..2 {
-            let ([leader], epoch) = (s.roles(), s.epoch());
-            s.block_one_way(0, leader);
-            s.wait_ms(20)?;
-            s.stop(leader);
-            s.heal();
-            s.wait_ms(10)?;
-            s.boot(leader)?;
-            s.until("member 0 follows the next leader", |s| s.epoch() > epoch && s.serves(0))?;
-        }
+        s.wait_ms(20)?;
+        s.stop(2);
+        s.until("member 1 leads", |s| s.epoch() > epoch && s.ground_truth.leaders_by_epoch[&s.epoch()].established)?;
+        s.heal();
+        s.block_one_way(0, 1);
+        s.boot(2)?;
+        s.wait_ms(100)?;
+        s.stop(1);
         s.wait_ms(1_000)?;
         match s.clients[CLIENT].state {
             ClientState::Up => Err(violation!([40], "a third leader was sent the write")),

@@ -146,13 +146,13 @@ fn a_holder_dies_while_a_member_is_absent_since_the_start() {
     });
 }
 
-/// A voter that a reconfiguration adds gets no relays until it joins a leader again. The next election needs its
-/// record, and so restarts the timeout of a dead client's session. Later elections must not restart it again.
+/// The next election needs the record of a voter that a reconfiguration has added. It must not restart the timeout of a
+/// dead client's session.
 /// Without the marked branch, invariant 63 fails (a dead client's session ends in bounded time).
 #[test]
 fn a_holder_dies_after_a_voter_was_added() {
     let plan = Plan { votes: vec![true; 4], reconfigs: true, ..fault_free_plan() };
-    scenario(&plan, "a record begins with a touch of every session", Invariant(63), |s| {
+    scenario(&plan, "a later voter gets relays", Invariant(63), |s| {
         s.make_leader(0)?;
         s.connect_with_timeout(0, 10_000)?;
         s.request(reconfig(String::new(), "4"))?;
@@ -165,10 +165,8 @@ fn a_holder_dies_after_a_voter_was_added() {
         s.abandon_connection();
         s.wait_ms(8_000)?;
         s.pause_ms(0, 4_000);
-        s.wait_ms(9_000)?;
-        let is_alive = s.ground_truth.commits.model.sessions_at(i64::MAX).next().is_some();
-        assert!(is_alive, "the first election restarts the timeout");
-        s.must_expire_across_elections(6_000_000, |s, leader| s.hand_over(leader, None).map(drop))
+        let is_gone = |s: &Script| s.ground_truth.commits.model.sessions_at(i64::MAX).next().is_none();
+        s.within_ms_or_violate(8_000, 63, |s| s.until("the session expires", is_gone))
     });
 }
 

@@ -1,7 +1,9 @@
 //! Simulations of elections after an interrupted reconfiguration, with distant voters and closed ports.
 
+use ringkeeper_wire::base::Epoch;
+
 use super::one_member::close_quorum_port;
-use super::script::{reconfig, set};
+use super::script::{CLIENT, reconfig, set};
 use super::*;
 use crate::cluster::peers::{ELECTION_PORT, QUORUM_PORT, host};
 use crate::protocol::Op;
@@ -35,21 +37,14 @@ fn interrupt(s: &mut Script, change: Op, informed: &[usize], logs_more: bool) ->
     s.wait_ms(20)
 }
 
-/// Some member must commit a write within `ms` (invariant 39).
-fn must_commit_within(s: &mut Script, ms: u64) -> Step {
+/// A leader of a later epoch than `after` must commit a write within `ms` (invariant 39).
+fn must_commit_within(s: &mut Script, after: Epoch, ms: u64) -> Step {
     s.within_ms_or_violate(ms, 39, |s| {
-        let serving = |s: &Script| Some(s.roles::<1>()[0]).filter(|leader| s.serves(*leader));
-        loop {
-            s.until("a leader serves", |s| serving(s).is_some())?;
-            // A leader that activates its own removal serves no client, and another one follows.
-            let (leader, epoch) = (serving(s).expect("it serves"), s.epoch());
-            s.wait_ms(100)?;
-            if s.epoch() == epoch && s.serves(leader) {
-                s.clients[script::CLIENT].forget_session();
-                s.connect_to(leader)?;
-                return s.write(b"commits");
-            }
-        }
+        s.until("a new leader serves", |s| s.epoch() > after && s.serves(s.roles::<1>()[0]))?;
+        s.abandon_connection();
+        s.clients[CLIENT].forget_session();
+        s.connect_to(s.roles::<1>()[0])?;
+        s.write(b"commits")
     })
 }
 
@@ -67,7 +62,7 @@ fn the_only_voter_that_can_lead_is_far_away() {
         interrupt(s, removal_of(1), &[0, 1], true)?;
         s.wait_ms(13_000)?;
         s.heal();
-        must_commit_within(s, 10_000)
+        must_commit_within(s, s.epoch(), 10_000)
     });
 }
 
@@ -85,7 +80,7 @@ fn the_only_voter_that_can_lead_is_briefly_firewalled() {
         [4, 0, 1, 3].into_iter().try_for_each(|member| s.boot(member))?;
         s.wait_ms(4_000)?;
         s.network.firewalls.clear();
-        must_commit_within(s, 4_000)
+        must_commit_within(s, s.epoch(), 4_000)
     });
 }
 
@@ -127,8 +122,9 @@ fn interrupt_a_drawn_change(s: &mut Script, rng: &mut Rng) -> Step {
     (0..count).filter(|member| restarts && Some(*member) != down).try_for_each(|member| s.boot(member))?;
     s.wait_ms(rng.below(8_000))?;
     s.network.firewalls.clear();
-    s.await_all_serving()?;
-    must_commit_within(s, s.plan.election_us() / 1000)
+    // A leader that activates its own removal is followed by another one.
+    s.wait_ms(s.plan.election_us() / 1000)?;
+    must_commit_within(s, Epoch::ZERO, 5_000)
 }
 
 #[test]

@@ -126,8 +126,8 @@ impl Clients {
             if matches!(op, OpCode::CreateSession | OpCode::CloseSession) {
                 continue;
             }
-            self.resubmitted.insert((origin, xid));
-            if lost_before.contains(&(origin, xid))
+            self.resubmitted.insert((origin, xid.0));
+            if lost_before.contains(&(origin, xid.0))
                 && mark("no write is sent to a third leader")
                 && closed.insert(origin)
             {

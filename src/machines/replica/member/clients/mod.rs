@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use ringkeeper_state::mail::{Service, ToShard};
 use ringkeeper_state::session::LocalSessions;
-use ringkeeper_wire::base::{Instant, Origin, ServerId, SessionId, ShardId, Xid};
+use ringkeeper_wire::base::{Instant, Origin, ServerId, SessionId, ShardId};
 use ringkeeper_zab::sessions::Hold;
 use ringkeeper_zab::{Leader, View};
 
@@ -52,8 +52,8 @@ pub(crate) struct Clients {
     pub hold: Option<Hold>,
     /// The requests that wait for a leader, oldest first. No new request may pass them.
     pub queued: Vec<Queued>,
-    /// The writes that were resubmitted when the last leader was lost.
-    resubmitted: BTreeSet<(Origin, Xid)>,
+    /// The connection and xid of each write that was resubmitted when the last leader was lost.
+    resubmitted: BTreeSet<(Origin, i32)>,
     me: ServerId,
     /// Which clients the shards serve. `Everybody` implies that this member is in an epoch, or that `hold` is set.
     service: Service,

@@ -12,7 +12,7 @@ use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::detector::timers::MASTER_DIAL_MS;
 use ringkeeper_zab::sessions::{SendQueue, ToDriver};
-use ringkeeper_zab::{LinkIds, View};
+use ringkeeper_zab::{Election, LinkIds, View};
 
 use crate::replica::member::election::LeaderChoice;
 use crate::replica::member::events::Context;
@@ -76,22 +76,23 @@ impl Connector {
         self.failed_attempts = 0;
     }
 
-    /// Chooses whom to dial, and when. `candidates` has the addresses.
+    /// Chooses whom to dial, and when.
     pub(crate) fn route(
         &mut self,
         leader: ServerId,
-        candidates: &View,
+        election: &Election,
         settings: &EnsembleSettings,
         now: Instant,
     ) -> Route {
         self.failed_attempts += 1;
-        let master = if self.tries_master(leader, settings) { self.pick_master(leader) } else { None };
+        let master = if self.tries_master(leader, election, settings) { self.pick_master(leader) } else { None };
         let master_id = master.map(|master| master.id);
         let is_new_master = self.last_master != master_id;
         self.last_master = master_id;
 
         let server = master_id.unwrap_or(leader);
-        let mut to = candidates.members.get(&server).map(|member| member.quorum_addresses()).unwrap_or_default();
+        let mut to =
+            election.candidates().members.get(&server).map(|member| member.quorum_addresses()).unwrap_or_default();
         let mut budget_ms = settings.connect_timeout_ms();
         if master.is_some()
             && let Some(port) = settings.observer_master_port
@@ -106,13 +107,14 @@ impl Connector {
     }
 
     /// Whether this attempt goes to an observer master.
-    fn tries_master(&self, leader: ServerId, settings: &EnsembleSettings) -> bool {
+    fn tries_master(&self, leader: ServerId, election: &Election, settings: &EnsembleSettings) -> bool {
         // The leader is not an observer master.
-        let is_leader = |voter: ServerId| voter == leader && mark("each observer master is tried once");
-        let master_count = self.voters.iter().filter(|voter| !is_leader(**voter)).count();
+        let master_count = self.voters.iter().filter(|voter| **voter != leader).count();
         // A pending reconfiguration may make this observer a voter that a new leader needs for its quorum. No follower
-        // serves observers until that quorum exists. So once every master has failed, connect to the leader.
-        let may_be_needed_as_voter = settings.reconfig.is_some() && self.failed_attempts > master_count;
+        // serves observers until that quorum exists. Apache does not say whom it awaits, so also connect to the leader
+        // once every master has failed.
+        let may_be_needed_as_voter = settings.reconfig.is_some() && self.failed_attempts > master_count
+            || election.is_awaited() && mark("an awaited observer dials the leader");
         settings.observer && settings.observer_master_port.is_some() && !may_be_needed_as_voter
     }
 

@@ -93,7 +93,7 @@ impl Member {
             config_version: settings.view.version,
         };
         let Route { server, attempts, is_new_master } =
-            self.ensemble.connector.route(leader, self.ensemble.voting.election().candidates(), settings, now);
+            self.ensemble.connector.route(leader, self.ensemble.voting.election(), settings, now);
         let timeouts = (settings.init_ms(), settings.sync_ms());
         let mut learner =
             Learner::new(settings.me, server, settings.observer, summary, timeouts, limits::RECORD_BYTES_MAX, now);
