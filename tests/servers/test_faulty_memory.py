@@ -50,3 +50,26 @@ def test_the_leader_repairs_its_tree_instead_of_passing_it_on(ensemble):
     leader.kill()
     wait_for("the two others serve", lambda: renewed.status() and other.status() and three.leader(), 30)
     assert read(renewed) == value
+
+
+@pytest.mark.parametrize(("copier", "has_compared"), [(1, True), (2, True), (2, False)])
+def test_a_confirmed_tree_replaces_a_wrong_copy_of_apache_without_a_majority(ensemble, copier, has_compared):
+    """Member 2 wins the election, so the wrong copy is the follower's in one case, and the leader's in the others."""
+    three = ensemble(["ringkeeper", "ringkeeper", "apache39"], settings="snapshotSizeFactor=-1\n")
+    three.lead("apache39")
+    value = os.urandom(8).hex().encode() + b";port=5432"
+    with three[3].connect() as client:
+        client.create("/config", value)
+        for _ in range(600):  # Apache keeps fewer transactions for a DIFF.
+            client.set("/", b"")
+        flip_last_bit(three[3], value)
+        three[copier].kill()
+        three[copier].empty()
+        wait_for("the copy serves", three[copier].launch().serves, 30)
+        if has_compared:
+            assert read(three[copier]).endswith(b"port=5433")
+        three[copier].restart()
+        three[3].kill()
+    wait_for("the wrong copy is replaced", lambda: "requests a snapshot" in three[copier].words, 30)
+    three.wait_serving([three[1], three[2]])
+    assert [read(three[sid]) for sid in (1, 2)] == [value] * 2

@@ -9,6 +9,7 @@ Fails if a ringkeeper loses a connection of 10 or 30 s to a disturbance of up to
 import argparse
 import contextlib
 import itertools
+import random
 import statistics
 import sys
 import threading
@@ -36,11 +37,13 @@ class Disturbed(Ensemble, isolated.Isolated):
 
 
 class Writer(threading.Thread):
-    """Stays with its member. Like a client library, it gives a connection up after two thirds of its timeout without an answer."""
+    """Like a client library, it gives a connection up after two thirds of its timeout without an answer, and then tries the other
+    members in turn. Between two disturbances it returns to its own member."""
 
-    def __init__(self, member, timeout_ms):
+    def __init__(self, member, members, timeout_ms):
         super().__init__(daemon=True)
-        self.member, self.timeout_ms = member, timeout_ms
+        self.member, self.members, self.timeout_ms = member, members, timeout_ms
+        self.at, self.goes_home = member, False
         self.written, self.lost_connections, self.lost_sessions, self.is_stopped = [0.0], 0, 0, False
         self.start()
 
@@ -48,6 +51,9 @@ class Writer(threading.Thread):
         client = self.open()
         while not self.is_stopped:
             try:
+                if self.goes_home and self.at is not self.member:
+                    client.connect(self.member.address)
+                    self.at = self.member
                 client.set("/n", b"x")
                 self.written.append(time.monotonic())
                 client.get("/n")
@@ -55,12 +61,25 @@ class Writer(threading.Thread):
             except OSError:
                 self.lost_connections += 1
                 try:
-                    client.connect(self.member.address)
+                    self.move(client)
                 except SessionLost:
                     self.lost_sessions += 1
                     client = self.open()
 
+    def move(self, client):
+        """Java's client sleeps for up to a second before each attempt, and allows it a share of the timeout."""
+        while True:
+            time.sleep(random.random())
+            self.at = self.members[(self.members.index(self.at) + 1) % len(self.members)]
+            patience, client.patience = client.patience, self.timeout_ms / 1000 / len(self.members)
+            with contextlib.suppress(OSError):
+                client.connect(self.at.address, retry=False)
+            client.patience = patience
+            if client.link:
+                return client.link.settimeout(patience)
+
     def open(self):
+        self.at = self.member
         return self.member.connect(self.timeout_ms, patience=self.timeout_ms / 1500)
 
 
@@ -78,7 +97,13 @@ def measure(ensemble, writers, how, whom, seconds):
     wait_for("all clients write", lambda: all(it.written[-1] > calm for it in writers), 60)
     times = sorted(at for writer in writers for at in writer.written if at > began)
     gap = max(after - first for first, after in itertools.pairwise([began, *times]))
-    return [*(now - then for now, then in zip(counts(), before, strict=True)), gap]
+    result = [*(now - then for now, then in zip(counts(), before, strict=True)), gap]
+    for writer in writers:
+        writer.goes_home = True
+    wait_for("all clients are back", lambda: all(it.at is it.member for it in writers), 60)
+    for writer in writers:
+        writer.goes_home = False
+    return result
 
 
 def combine(rounds):
@@ -96,7 +121,7 @@ def series(kind, options):
                 client.load("/tree", options.znodes, fanout=200)
         if options.round_trip_ms:
             stack.enter_context(relay.far(ensemble, options.round_trip_ms))
-        writers = [Writer(member, timeout_ms) for member in ensemble.members for timeout_ms in TIMEOUTS_MS]
+        writers = [Writer(member, ensemble.members, timeout_ms) for member in ensemble.members for timeout_ms in TIMEOUTS_MS]
         time.sleep(2)
         for how, whom in itertools.product(options.how, options.whom):
             rounds = range(options.rounds)

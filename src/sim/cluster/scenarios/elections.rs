@@ -187,7 +187,7 @@ fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
             Invariant(40),
             |s| {
                 s.make_leader(0)?;
-                s.slow_down_disk_ms(4, 1_900);
+                s.slow_down_disk_ms(4, 2_900);
                 // Member 4 is elected and gives up, then member 3. Member 4 must not be back for the third election.
                 s.restart(0)?;
                 s.wait_ms(600)?; // Member 3 has written its promise to member 4, so it can still be elected.
@@ -484,5 +484,24 @@ fn a_write_stalls_every_leader() {
             ClientState::Up => Err(violation!([40], "a third leader was sent the write")),
             _ => s.connect_to(0).and_then(|()| s.write(b"in the same session")),
         }
+    });
+}
+
+/// A voter's promise is lost with its link. On the next link it can only say that it has promised before, which does not
+/// count. The leader must not wait for initLimit, although that voter stays connected.
+/// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
+#[test]
+fn the_promise_of_a_needed_voter_is_lost() {
+    scenario(&fault_free_plan(), "a voter without a promise is not waited for", Invariant(40), |s| {
+        s.make_leader(2)?;
+        let epoch = s.epoch();
+        s.stop(2);
+        s.until("member 1 has promised its epoch", |s| s.members[1].epochs.accepted > Some(epoch.0))?;
+        s.block_one_way(0, 1);
+        s.until("member 0 has promised it too", |s| s.members[0].epochs.accepted > Some(epoch.0))?;
+        s.network.wires.values_mut().filter(|wire| wire.is_of_learner()).for_each(|wire| wire.ends[1].dead = true);
+        s.reset_link(0, 1)?;
+        s.heal_at_once();
+        s.within_ms_or_violate(3_000, 40, |s| s.until("both serve", |s| s.serves(0) && s.serves(1)))
     });
 }
