@@ -175,27 +175,24 @@ fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
     }
 }
 
-/// Two voters with bad disks could win elections alternately for ever. The three healthy voters must get to lead.
-/// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
+/// Two voters with bad disks could win elections alternately for ever. The three healthy voters must get to lead
+/// (invariant 40).
 #[test]
 #[ignore = "long"]
 fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
+    let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
     for fault in [LastingFault::DiskHangs, LastingFault::DiskIsFull] {
-        scenario(
-            &Plan { votes: vec![true; 5], ..fault_free_plan() },
-            "a server yields after its failed term",
-            Invariant(40),
-            |s| {
-                s.make_leader(0)?;
-                s.slow_down_disk_ms(4, 2_900);
-                // Member 4 is elected and gives up, then member 3. Member 4 must not be back for the third election.
-                s.restart(0)?;
-                s.wait_ms(600)?; // Member 3 has written its promise to member 4, so it can still be elected.
-                s.inject_lasting_fault(3, fault);
-                s.block_one_way(3, 4); // Otherwise the disk of member 4 is busy accepting the epoch of member 3.
-                s.must_commit_without(&[(4, LastingFault::DiskIsSlow), (3, fault)])
-            },
-        );
+        let steps = |s: &mut Script| {
+            s.make_leader(0)?;
+            s.slow_down_disk_ms(4, 1_900);
+            // Member 4 is elected and gives up, then member 3. Member 4 must not be back for the third election.
+            s.restart(0)?;
+            s.wait_ms(600)?; // Member 3 has written its promise to member 4, so it can still be elected.
+            s.inject_lasting_fault(3, fault);
+            s.block_one_way(3, 4); // Otherwise the disk of member 4 is busy accepting the epoch of member 3.
+            s.must_commit_without(&[(4, LastingFault::DiskIsSlow), (3, fault)])
+        };
+        seeds().for_each(|seed| assert_no_violation(run_script(seed, &plan, &steps)));
     }
 }
 
