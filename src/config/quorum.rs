@@ -171,7 +171,7 @@ impl Default for QuorumConfig {
             election_hold_ms: limits::ELECTION_HOLD_MS,
             leader_timeout_ms: limits::LEADER_TIMEOUT_MS,
             leader_priority: 0,
-            commits_early: false,
+            commits_early: true,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::{Audited, ToShard};
-use ringkeeper_wire::base::{ShardId, Zxid};
+use ringkeeper_wire::base::{Instant, ShardId, Zxid};
 
 use super::{PeerEffect, ReloadOrder, ReloadResult, StretchEffect, StretchNews};
 
@@ -47,6 +47,8 @@ pub struct Effects {
     pub peer: Vec<PeerEffect>,
     /// Records for the audit log, in commit order.
     pub audit: Vec<Audited>,
+    /// The replica needs a turn at this time. Until then, each turn asks again.
+    pub wake_at: Option<Instant>,
     /// The server cannot go on (its disk failed): stop listening, tell the operator, exit non-zero.
     pub halt: Option<Halt>,
 }

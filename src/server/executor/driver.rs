@@ -137,6 +137,9 @@ pub(crate) struct Driver {
     engine: Engine,
     ticker: Timer,
     tick_due: bool,
+    /// Gives the replica the turn that it has asked for. `alarm_at` is the time for which it is set.
+    alarm: Timer,
+    alarm_at: Option<Instant>,
     /// The poller has reported something for the replica. A turn that only serves reads leaves the replica alone.
     replica_due: bool,
     spin_micros: u64,
@@ -187,6 +190,7 @@ const WAKE_TOKEN: u64 = u64::MAX;
 const TICK_TOKEN: u64 = u64::MAX - 1;
 const ACCEPT_TOKEN: u64 = u64::MAX - 2;
 const DELAY_TIMER_TOKEN: u64 = u64::MAX - 3;
+const ALARM_TOKEN: u64 = u64::MAX - 4;
 
 /// The clock is read once for this many small writes.
 const WRITES_PER_CLOCK_READ: usize = 16;
@@ -207,10 +211,11 @@ impl Driver {
         engine: Engine,
     ) -> io::Result<Self> {
         let poller = &engine.poller;
-        let ticker = Timer::new()?;
+        let (ticker, alarm) = (Timer::new()?, Timer::new()?);
         ticker.fire_every(Duration::from_millis(TICK_MS));
         poller.register(wake.bell(), WAKE_TOKEN, Interest::Read)?;
         poller.register(&ticker, TICK_TOKEN, Interest::Read)?;
+        poller.register(&alarm, ALARM_TOKEN, Interest::Read)?;
         shard
             .iter()
             .try_for_each(|shard| poller.register(shard.sockets.delay_timer(), DELAY_TIMER_TOKEN, Interest::Read))?;
@@ -228,6 +233,8 @@ impl Driver {
             engine,
             ticker,
             tick_due: false,
+            alarm,
+            alarm_at: None,
             replica_due: true,
             spin_micros,
             events: Vec::new(),
@@ -415,6 +422,10 @@ impl Driver {
                     self.ticker.clear();
                     (self.tick_due, self.replica_due) = (true, true);
                 }
+                ALARM_TOKEN => {
+                    self.alarm.clear();
+                    (self.alarm_at, self.replica_due) = (None, true);
+                }
                 ACCEPT_TOKEN => {
                     if let Some(acceptor) = self.shard.as_mut().and_then(|shard| shard.acceptor.as_mut()) {
                         acceptor.on_ready();
@@ -562,6 +573,11 @@ impl Driver {
         }
         if !self.replica_out.audit.is_empty() {
             write_audit(replica.audit_log.as_deref(), &mut self.replica_out.audit, now);
+        }
+        if let Some(at) = self.replica_out.wake_at.take()
+            && self.alarm_at.replace(at) != Some(at)
+        {
+            self.alarm.fire_after(Duration::from_micros(at.micros_since(clock::mono()).max(1)));
         }
         if let Some(halt) = self.replica_out.halt.take() {
             self.stop.halt(halt.0);

@@ -62,6 +62,10 @@ impl<M: Machine> Cluster<M> {
                 self.run_history_thread(member)?;
                 self.continue_shutdown(member)
             }
+            MemberEvent::ReplicaAlarm => {
+                self.members[member].server.iter_mut().for_each(|server| server.alarm_at = None);
+                self.replica_turn(member, |machine, now, out| machine.on_turn_end(now, out))
+            }
             MemberEvent::Disk(news) => self.on_disk_news(member, news),
             MemberEvent::BatchBecomesDurable => self.complete_journal_write(member),
             MemberEvent::ReloadFromDisk(order) => self.read_for_reload(member, &order),
@@ -208,6 +212,13 @@ impl<M: Machine> Cluster<M> {
         }
         if let Some(order) = reload {
             self.reload(member, order);
+        }
+        if let Some(at) = out.wake_at
+            && let Member { server: Some(server), clock, .. } = &mut self.members[member]
+            && server.alarm_at.replace(at) != Some(at)
+        {
+            let delay_us = at.micros_since(clock.now(self.now_us).mono).max(1);
+            self.schedule_for_member(member, delay_us, MemberEvent::ReplicaAlarm);
         }
         if let Some(halt) = out.halt {
             if !self.members[member].faults.must_halt {

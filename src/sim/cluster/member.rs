@@ -61,6 +61,8 @@ pub(super) struct Server<M> {
     pub paused_until: Vec<u64>,
     /// The shards that have work left, and whose next turn is already scheduled.
     pub shards_with_work: BTreeSet<usize>,
+    /// When the replica's next `ReplicaAlarm` is due, by its own clock.
+    pub alarm_at: Option<Instant>,
     /// The lists of servers in memory. `None` means the run's initial list.
     pub lists: Option<Lists>,
     /// The operator has told the member to stop.
@@ -84,6 +86,7 @@ impl<M> Server<M> {
             to_shard: (0..count).map(|_| Mailbox::default()).collect(),
             paused_until: vec![0; count + 1],
             shards_with_work: BTreeSet::new(),
+            alarm_at: None,
             lists: None,
             is_shutting_down: false,
             restoring: None,

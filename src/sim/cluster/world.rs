@@ -179,6 +179,8 @@ pub(super) enum MemberEvent {
         shard: usize,
     },
     ReplicaTick,
+    /// The turn that the replica has asked for.
+    ReplicaAlarm,
 }
 
 /// A client's connection to a member.

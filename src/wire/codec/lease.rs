@@ -11,7 +11,8 @@
 //!
 //! Each flag is one byte. The first two are `is_mixed` and `is_behind_expiry`. The other five are `logs_moves`,
 //! `has_keeper_writes`, `asks_to_lead`, `awaits_moves` and `takes_back`. `shares_touches` replaces `takes_back` in a
-//! request, and `awaits_moves` in an answer. `evicts` replaces `asks_to_lead` in an answer.
+//! request, and `awaits_moves` in an answer. `evicts` replaces `asks_to_lead` in an answer, and `commits_early`
+//! replaces `logs_moves` in a request.
 
 use super::peer::{Packet, PacketKind, Revalidate, Revalidated};
 use super::stamp::{Identity, Stamp};
@@ -19,7 +20,7 @@ use super::{Reader, Writer};
 use crate::base::{SessionId, Zxid};
 
 /// Lets a follower commit without waiting for COMMIT: the leader's disk has all transactions up to the packet's zxid,
-/// and the leader and this follower form a quorum.
+/// and the leader and this follower form a quorum. The data is the delay for replies, in microseconds (8 bytes).
 pub const DURABLE: PacketKind = PacketKind::Unknown(1006);
 
 /// The state of the session secret, in both directions (`machines/replica/member/passwords.rs`).
@@ -44,6 +45,8 @@ pub struct Terms {
     pub identity: Option<Identity>,
     /// In an answer: the leader logs each move of a session, and has a quorum confirm each `sync`.
     pub logs_moves: bool,
+    /// In a request: the learner commits on [`DURABLE`], and answers a `sync` at the zxid that SYNC names.
+    pub commits_early: bool,
     /// In a request: the learner supports ClickHouse Keeper's additional writes. In an answer: every voter does.
     pub has_keeper_writes: bool,
     /// In a request: the operator wants this learner to lead.
@@ -110,7 +113,8 @@ impl Terms {
         w.bool(self.is_behind_expiry);
         Stamp::of(self.identity).put(&mut data);
         let third = if usual.len() == REQUEST_BYTES { self.asks_to_lead } else { self.evicts };
-        let mut flags = [self.logs_moves, self.has_keeper_writes, third, self.awaits_moves, self.takes_back];
+        let first = if usual.len() == REQUEST_BYTES { self.commits_early } else { self.logs_moves };
+        let mut flags = [first, self.has_keeper_writes, third, self.awaits_moves, self.takes_back];
         flags[shares_touches_index(usual.len())] = self.shares_touches;
         data.extend(flags.map(u8::from));
         if self.priority > 0 && usual.len() == REQUEST_BYTES {
@@ -137,13 +141,14 @@ impl Terms {
             [FLAGS, FLAGS + 1].map(|at| flags.get(at).copied().filter(|_| usual == REQUEST_BYTES).unwrap_or(0));
         let mut flags: [bool; FLAGS] = std::array::from_fn(|at| flags.get(at) == Some(&1));
         let shares_touches = std::mem::take(&mut flags[shares_touches_index(usual)]);
-        let [logs_moves, has_keeper_writes, third, awaits_moves, takes_back] = flags;
+        let [first, has_keeper_writes, third, awaits_moves, takes_back] = flags;
         Some(Terms {
             age_ms,
             is_mixed,
             is_behind_expiry,
             identity,
-            logs_moves,
+            logs_moves: first && usual == ANSWER_BYTES,
+            commits_early: first && usual == REQUEST_BYTES,
             has_keeper_writes,
             asks_to_lead: third && usual == REQUEST_BYTES,
             evicts: third && usual == ANSWER_BYTES,

@@ -1,39 +1,69 @@
-//! The leader's part of `ringkeeper.earlyCommit` (`sessions.md`, rules C1 to C5).
+//! The leader's part of early commit (`sessions.md`, rules C1 to C8).
 //!
-//! The leader sends the last zxid on its own disk to each follower that forms a quorum with it. That follower can then
-//! commit the transactions that both disks have, without waiting for COMMIT.
+//! The leader sends its followers the last zxid on its own disk. A follower can then commit the transactions that both
+//! disks have, without waiting for COMMIT.
 
+use bytes::Bytes;
+use ringkeeper_wire::base::Instant;
 use ringkeeper_wire::codec::lease::DURABLE;
 use ringkeeper_wire::codec::peer::Packet;
 use ringkeeper_wire::marks::mark;
 
 use super::{Leader, LeaderEffect};
-use crate::sessions::Ability;
+use crate::learners::{LearnerLink, LinkStage};
+
+/// A follower's ACK leaves this fraction of a round trip before the reply to its client.
+const HEAD_START_DIVISOR: u64 = 8;
+
+/// Rule C7: how long a follower delays the early commit of its own client's write. By then, every other member commits
+/// the write before a request of that client can reach it.
+pub(crate) fn reply_delay_us(round_trip_us: u64, own_disk_us: u64, slowest_disk_us: u64) -> u64 {
+    let head_start_us = if mark("the ACK has a head start") { round_trip_us / HEAD_START_DIVISOR } else { 0 };
+    let disk_lead_us = slowest_disk_us.saturating_sub(own_disk_us);
+    head_start_us + if mark("a reply waits for the slower disk") { disk_lead_us } else { 0 }
+}
 
 impl Leader {
-    /// Sends this leader's last durable zxid to the eligible followers whose round trip is at least
-    /// `round_trip_min_us`. Sends nothing during a reconfiguration.
-    pub fn tell_durable(&mut self, round_trip_min_us: u64, out: &mut Vec<LeaderEffect>) {
-        // Return if no uncommitted proposal is on our disk, or if a reconfiguration is proposed or still being
-        // activated.
+    /// Whether this learner commits on DURABLE, and may do so because it forms a quorum with the leader.
+    pub(super) fn commits_early(&self, link: &LearnerLink) -> bool {
+        link.votes && link.reports.commits_early() && self.is_quorum(Some(link.server), |_| false)
+    }
+
+    /// Sends this leader's last durable zxid to the followers, if a round trip to one of them takes at least
+    /// `round_trip_min_us`.
+    pub fn tell_durable(&mut self, round_trip_min_us: u64, now: Instant, out: &mut Vec<LeaderEffect>) {
+        let serving = || self.learners.iter().map(|(_, link)| link).filter(|link| link.stage == LinkStage::Live);
+        let is_distant = |link: &LearnerLink| link.ping_timer.round_trip_us() >= Some(round_trip_min_us);
+        let is_reconfiguring = self.views.next.is_some() || self.activation_round.is_some();
         if self.outstanding.front().is_none_or(|first| first.zxid > self.own_durable_zxid)
-            || self.views.next.is_some()
-            || self.activation_round.is_some()
+            || is_reconfiguring
+            || !serving().any(is_distant)
         {
             return;
         }
+        // Rule C6: a learner that waits for COMMIT would lag a whole round trip behind the others.
+        if !serving().all(|link| self.commits_early(link)) && mark("all learners commit early or none") {
+            return;
+        }
+        let early = || serving().filter(|link| self.commits_early(link));
+        let slowest_disk_us = early().map(|link| link.disk_us(now)).max().unwrap_or(0);
+        let eligible = Vec::from_iter(early().map(|link| link.server));
         let durable =
             if mark("a leader tells only what its disk has") { self.own_durable_zxid } else { self.last_proposed };
         self.learners.broadcast_with(out, |link| {
-            let is_eligible = link.ping_timer.round_trip_us().is_some_and(|micros| micros >= round_trip_min_us)
-                && link.votes
-                && link.reports.ability() == Ability::Full
-                // An observer master must not commit early (rule C5). It never reports `awaits_moves`.
-                && link.reports.awaits_moves()
-                // An early commit must not overtake the answer to a sync.
-                && link.syncs.is_empty()
-                && self.views.has_quorum_of(|id| id == self.me || id == link.server);
-            is_eligible.then(|| Packet::bare(DURABLE, durable).to_bytes())
+            // An early commit must not overtake the answer to a sync.
+            if link.stage != LinkStage::Live || !eligible.contains(&link.server) || !link.syncs.is_empty() {
+                return None;
+            }
+            let delay_us = reply_delay_us(link.ping_timer.round_trip_us()?, link.disk_us(now), slowest_disk_us);
+            Some(Packet::with(DURABLE, durable, Bytes::copy_from_slice(&delay_us.to_be_bytes())).to_bytes())
         });
+    }
+
+    /// Times the followers' disks for rule C7. Call in the turn in which proposals were sent.
+    pub fn time_last_proposal(&mut self, now: Instant) {
+        for (_, link) in self.learners.iter_mut().filter(|(_, link)| link.stage == LinkStage::Live) {
+            link.ack_timer.on_proposed(self.last_proposed, now);
+        }
     }
 }

@@ -13,7 +13,7 @@
 
 mod broadcast;
 mod discovery;
-mod early_commit;
+pub(crate) mod early_commit;
 mod lease;
 mod oracle;
 mod packets;

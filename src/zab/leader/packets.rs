@@ -72,6 +72,7 @@ impl Leader {
                         return Err(LearnerFault::AckAhead);
                     }
                     learner.acked = learner.acked.max(highest);
+                    learner.ack_timer.on_ack(learner.acked, now);
                 }
                 return Ok(());
             }

@@ -6,6 +6,9 @@
 //! - A quorum has shown, after the sync arrived, that it still follows. Otherwise a new leader might have committed
 //!   more. The learner that forwarded the sync counts at once, and the others count when they answer a ping.
 //!
+//! A follower that commits early waits for the first condition itself. It is answered at once, with the zxid of the last
+//! proposal (rule C8).
+//!
 //! All syncs from one turn wait for the same new round of pings. It starts even if earlier rounds are unanswered.
 //!
 //! Only the learner that asked waits, with the commits behind its sync (`learners/sync_queue.rs`). So a client that
@@ -31,13 +34,22 @@ impl Leader {
 
     /// A learner's `sync`.
     pub fn sync(&mut self, link: LinkId, out: &mut Vec<LeaderEffect>) {
-        self.confirm(link, &Packet::bare(PacketKind::Sync, Zxid::ZERO), out);
+        if self.learners.get(link).is_some_and(|it| self.commits_early(it)) && mark("a follower places its syncs") {
+            let answer = Packet::bare(PacketKind::Sync, self.last_proposed);
+            self.confirm_after(Zxid::ZERO, link, &answer, out);
+        } else {
+            self.confirm(link, &Packet::bare(PacketKind::Sync, Zxid::ZERO), out);
+        }
     }
 
     /// Sends `answer` once it holds for the whole ensemble: all proposals so far are committed, and a quorum has
     /// followed this server since.
     pub fn confirm(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
-        let (through, round) = (self.last_proposed, self.learners.round() + 1);
+        self.confirm_after(self.last_proposed, link, answer, out);
+    }
+
+    fn confirm_after(&mut self, through: Zxid, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
+        let round = self.learners.round() + 1;
         if let Some(learner) = self.learners.get_mut(link) {
             learner.syncs.queue_answer(through, Some(round), answer.to_bytes());
         }

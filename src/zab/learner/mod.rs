@@ -118,8 +118,10 @@ pub enum LearnerEffect {
     },
     /// The leader's notice about the session secret.
     Notice(Bytes),
-    /// The oldest forwarded `sync` is answered.
-    Synced,
+    /// The oldest forwarded `sync` is answered, once the proposals up to `after` are committed here.
+    Synced {
+        after: Zxid,
+    },
     /// Close the link and look for a leader again.
     Leave {
         why: String,
@@ -207,6 +209,8 @@ pub struct Learner {
     durable_zxid: Zxid,
     /// The last zxid that the leader has reported as durable, for early commits. 0 if it has reported none.
     leader_durable_zxid: Zxid,
+    /// The delay that the leader has sent with that zxid.
+    reply_delay_us: u64,
     /// The longest field that a packet from the leader may have.
     field_bytes_max: usize,
     /// The leader's last answer to a lease request:
@@ -257,6 +261,7 @@ impl Learner {
             unacked: VecDeque::new(),
             durable_zxid: disk_state.last,
             leader_durable_zxid: Zxid::ZERO,
+            reply_delay_us: 0,
             last_lease_terms: None,
             writer_notes: None,
             relayed_touches: None,
@@ -445,7 +450,10 @@ impl Learner {
                 Ok(())
             }
             (LearnerStage::Live, DURABLE) => {
-                self.leader_durable_zxid = packet.zxid;
+                // A leader of release 0.7 names no delay, and does not follow rule C6.
+                if let Some(delay) = data.first_chunk() {
+                    (self.leader_durable_zxid, self.reply_delay_us) = (packet.zxid, u64::from_be_bytes(*delay));
+                }
                 Ok(())
             }
             (LearnerStage::Live, TOUCHES) => {
@@ -489,7 +497,7 @@ impl Learner {
                 Ok(())
             }
             (LearnerStage::Live, PacketKind::Sync) => {
-                out.push(LearnerEffect::Synced);
+                out.push(LearnerEffect::Synced { after: packet.zxid });
                 Ok(())
             }
             _ => Ok(()), // Apache ignores unexpected packets too.
@@ -645,6 +653,11 @@ impl Learner {
     #[inline]
     pub fn quorum_point(&self) -> Zxid {
         self.leader_durable_zxid.min(self.durable_zxid)
+    }
+
+    /// How long the early commit of a write from this server's own clients must wait (rule C7).
+    pub fn reply_delay_us(&self) -> u64 {
+        self.reply_delay_us
     }
 
     /// Answers a ping, with the sessions that were touched since the last one.

@@ -8,6 +8,7 @@ use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::codec::peer_stream::PacketStream;
 use ringkeeper_wire::marks::mark;
 
+use super::ack_timer::AckTimer;
 use super::backlog::Backlog;
 use super::claims::IdClaim;
 use super::liveness::Reports;
@@ -127,6 +128,8 @@ pub(crate) struct LearnerLink {
     pub send_queue: Option<SendQueue>,
     /// Measures the round trip of this link.
     pub ping_timer: PingTimer,
+    /// Measures the time from a proposal to its ACK.
+    pub ack_timer: AckTimer,
     /// When the learner was last found out of sync, or else when it connected.
     pub last_out_of_sync_at: Instant,
     /// The kind of its synchronization, once that is decided.
@@ -195,6 +198,7 @@ impl LearnerLink {
             is_catching_up: false,
             send_queue: None,
             ping_timer: PingTimer::default(),
+            ack_timer: AckTimer::default(),
             last_out_of_sync_at: now,
             sync: None,
             synced_through: Zxid::ZERO,
@@ -209,6 +213,11 @@ impl LearnerLink {
             writer_notes: WriterNotes::Unwanted,
             notice: None,
         }
+    }
+
+    /// How long the follower is expected to need from the arrival of a proposal to its ACK.
+    pub(crate) fn disk_us(&self, now: Instant) -> u64 {
+        self.ack_timer.expected_us(now).saturating_sub(self.ping_timer.round_trip_us().unwrap_or(0))
     }
 
     /// Whether the learner gets the broadcast, which it does once its synchronization is queued.

@@ -51,6 +51,10 @@ impl Reports {
         self.terms.is_some_and(|terms| terms.awaits_moves)
     }
 
+    pub(crate) fn commits_early(&self) -> bool {
+        self.terms.is_some_and(|terms| terms.commits_early)
+    }
+
     /// Whether the learner, or an observer that it feeds, has no lease support. Such a member keeps serving clients for
     /// syncLimit after it loses contact.
     fn is_mixed(&self) -> bool {

@@ -36,6 +36,22 @@ impl ReleaseQueue {
         self.push(entry);
     }
 
+    /// Queues a learner's answer behind the entries of `zxid`, and before all later ones.
+    pub(crate) fn answer_after(&mut self, zxid: Zxid, answer: Answer) {
+        debug_assert!(self.unconfirmed.is_empty(), "a learner confirms nothing");
+        let at = self.entries.partition_point(|entry| entry.zxid <= zxid);
+        self.entries.insert(at, Entry { zxid, changes: Changes::new(), answer: Some(answer) });
+    }
+
+    /// The first transaction above `after`, and at most `through`, whose own entry has an answer.
+    pub(crate) fn first_answered_write(&self, after: Zxid, through: Zxid) -> Option<Zxid> {
+        let later = self.entries.range(self.entries.partition_point(|entry| entry.zxid <= after)..);
+        let mut previous = after;
+        let mut is_transaction = |entry: &Entry| std::mem::replace(&mut previous, entry.zxid) != entry.zxid;
+        let mut candidates = later.take_while(|entry| entry.zxid <= through);
+        candidates.find(|entry| is_transaction(entry) && entry.answer.is_some()).map(|entry| entry.zxid)
+    }
+
     /// The oldest unconfirmed answer may leave.
     pub(crate) fn confirm(&mut self) {
         self.unconfirmed.pop_front();

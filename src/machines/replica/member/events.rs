@@ -246,8 +246,7 @@ impl Member {
 
     /// Ends the turn: sends the queued requests and proposals, and writes the queued records as one batch.
     ///
-    /// With `ringkeeper.earlyCommit`, a follower also commits the proposals that both it and the leader have on disk,
-    /// if the two are a quorum (`commit_early`).
+    /// A follower also makes its early commits.
     pub(crate) fn on_turn_end(&mut self, turn: &mut Turn<'_>) {
         if !self.clients.queued.is_empty() && !self.lacks_leader(turn.now.mono) {
             // Requests were queued while the leader was silent or paused, but the same leader continues.

@@ -16,8 +16,8 @@
 //!
 //! - A request from the leader's own client goes from step 1 to step 4, and is answered after step 8.
 //! - An observer does steps 6 and 9 for one INFORM.
-//! - With `ringkeeper.earlyCommit`, the leader reports its own step 7 to a distant follower. If the two are a quorum,
-//!   that follower commits without waiting for step 8.
+//! - The leader reports its own step 7 to distant followers. If a follower and the leader are a quorum, that follower
+//!   commits without waiting for step 8 (`learner/early_commit.rs`).
 //!
 //! The state machines of `ringkeeper_zab` read and write the packets.
 //!
@@ -32,7 +32,6 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::{Forwarded, ids_bytes};
 use ringkeeper_wire::codec::txn::Txn;
 use ringkeeper_wire::codec::{Reader, request, txn};
-use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
 
 use super::Member;
@@ -264,6 +263,7 @@ impl Master<'_> {
             telemetry.proposal_sizes.add(record.len());
         }
         cx.steps.leader(|out| leader.propose(proposals.unsent.drain(..), out));
+        leader.time_last_proposal(cx.now.mono);
     }
 }
 
@@ -383,7 +383,7 @@ pub(super) fn on_durable(role: &mut Role, tuning: &Tuning, cx: &mut Context<'_>)
                 leader.on_own_durable(&durable, out);
                 if let Some(round_trip_us_min) = tuning.early_commit_from_us {
                     // For early commits, notify the distant followers.
-                    leader.tell_durable(round_trip_us_min, out);
+                    leader.tell_durable(round_trip_us_min, cx.now.mono, out);
                 }
             }),
             Role::Following(following) => cx.steps.learner(|out| following.learner.on_durable(&durable, out)),
@@ -409,20 +409,6 @@ pub(super) fn commit_on_leader(zxid: Zxid, record: Bytes, learner_sync: &mut Lea
 }
 
 impl FollowHandler<'_> {
-    /// (9) At the end of a turn, a follower commits the proposals that both it and the leader have on disk (rule C2).
-    #[inline]
-    pub(super) fn commit_early(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
-        while let Some(zxid) = self.learner_sync.first_uncommitted()
-            && zxid <= self.following.learner.quorum_point()
-            && self.following.awaits_commit(zxid)
-            && self.ensemble.tuning.early_commit_from_us.is_some()
-            && mark("a follower commits early")
-        {
-            self.on_commit(zxid, cx)?;
-        }
-        Ok(())
-    }
-
     /// (9) The leader's COMMIT of `first`, and those that directly follow it.
     #[inline]
     pub(super) fn on_commit_packets(&mut self, first: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {

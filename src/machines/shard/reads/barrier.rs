@@ -3,11 +3,13 @@
 //! A linearizable read stays in the connection's input buffer until a barrier that was sent after the read's arrival is
 //! answered. The read is then served like any other.
 //!
-//! A shard has at most one barrier in flight, which all waiting connections share. A standalone server needs no
+//! The reads of one turn share a barrier, which does not wait for earlier barriers. A standalone server needs no
 //! barriers, because its shards have every committed write.
 //!
 //! After a session has moved, reads on the new connection also wait, until the move is committed (rule O4). They then
 //! see the writes that the client sent on its old connection.
+
+use std::collections::VecDeque;
 
 use ringkeeper_state::mail::metrics::Extra;
 use ringkeeper_state::mail::{AnswerKind, Service, ToReplica};
@@ -42,10 +44,10 @@ pub(crate) struct PendingMove {
 /// barrier covers only those bytes.
 #[derive(Debug, Default)]
 pub(crate) struct Barriers {
-    /// The xid of the latest barrier, or 0 before the first. An answer with another xid is stale and is ignored.
+    /// The xid of the latest barrier, or 0 before the first.
     latest_xid: i32,
-    /// The connections that wait for barrier `latest_xid`. No new barrier is sent until this list is empty.
-    in_flight: Vec<(ConnId, u32)>,
+    /// The connections whose barrier is sent, in the order of the barriers. Each has the xid of its barrier.
+    in_flight: VecDeque<(Xid, ConnId, u32)>,
     /// The connections that began to wait after barrier `latest_xid` was sent, and so need the next barrier.
     awaiting_next: Vec<(ConnId, u32)>,
 }
@@ -53,7 +55,7 @@ pub(crate) struct Barriers {
 impl Barriers {
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
-        !self.awaiting_next.is_empty() && self.in_flight.is_empty()
+        !self.awaiting_next.is_empty()
     }
 
     /// Forgets all barriers. Called when the shard closes its clients, because the replica may have dropped the
@@ -158,12 +160,13 @@ impl Shard {
         }
     }
 
-    /// Handles the answer to a barrier: serves the reads that waited for it.
+    /// Handles the answer to a barrier: serves the reads that waited for it, or for an earlier barrier. After an
+    /// election, the replica repeats only the latest barrier.
     pub(crate) fn on_barrier(&mut self, answer: &AnswerKind, now: Now, out: &mut Effects) {
-        if !matches!(answer, AnswerKind::Reply { xid, .. } if xid.0 == self.barriers.latest_xid) {
-            return;
-        }
-        for (conn, synced_bytes) in std::mem::take(&mut self.barriers.in_flight) {
+        let AnswerKind::Reply { xid: answered, .. } = answer else { return };
+        let Some(first) = self.barriers.in_flight.iter().position(|(xid, ..)| xid == answered) else { return };
+        let count = first + self.barriers.in_flight.range(first..).take_while(|(xid, ..)| xid == answered).count();
+        for (_, conn, synced_bytes) in Vec::from_iter(self.barriers.in_flight.drain(..count)) {
             let Some(c) = self.clients.conns.get_mut(conn) else { continue };
             (c.extras.get_or_create().reads, c.is_stalled) = (ReadMode::Linearizable { synced_bytes }, false);
             self.clients.budget.begin_visit();
@@ -185,12 +188,12 @@ impl Barriers {
 
     /// Sends the next barrier. Called at the end of a turn, so that all reads of the turn share the barrier.
     pub(crate) fn send_barrier(&mut self, counters: &mut Counters, settings: &Settings, out: &mut Effects) {
-        debug_assert!(self.in_flight.is_empty(), "at most one barrier is in flight");
-        std::mem::swap(&mut self.in_flight, &mut self.awaiting_next);
         // Counts from 1 to `i32::MAX`, and then starts again at 1.
         self.latest_xid = self.latest_xid % i32::MAX + 1;
+        let xid = Xid(self.latest_xid);
+        self.in_flight.extend(self.awaiting_next.drain(..).map(|(conn, bytes)| (xid, conn, bytes)));
         counters.metrics.count_extra(Extra::ReadBarriers);
-        out.mail.push(ToReplica::Barrier { shard: settings.shard, xid: Xid(self.latest_xid) });
+        out.mail.push(ToReplica::Barrier { shard: settings.shard, xid });
     }
 }
 

@@ -48,6 +48,22 @@ fn a_read_is_served_by_no_barrier_that_was_asked_for_before_it_came() {
 }
 
 #[test]
+fn a_barrier_waits_for_no_earlier_one_and_its_answer_covers_them() {
+    let mut rig = member();
+    rig.shard.settings.linearizes_reads = true;
+    let conns = [1, 2, 3].map(|number| {
+        let conn = rig.connect();
+        rig.send(conn, &get_data(1, "/", false));
+        assert_eq!(barriers(&mut rig), [Xid(number)]);
+        conn
+    });
+    confirm(&mut rig, Xid(2));
+    assert_eq!(conns.map(|conn| heads(&rig.output(conn)).len()), [1, 1, 0]);
+    confirm(&mut rig, Xid(3));
+    assert_eq!(conns.map(|conn| heads(&rig.output(conn)).len()), [0, 0, 1]);
+}
+
+#[test]
 fn a_barrier_that_the_replica_has_dropped_holds_up_no_later_one() {
     let mut rig = member();
     rig.shard.settings.linearizes_reads = true;

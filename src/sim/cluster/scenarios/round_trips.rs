@@ -1,7 +1,7 @@
 //! Scripted simulations that count the round trips between members, which take 40 ms each.
 //!
-//! A `sync` on the leader must take one round trip (invariant 71). So must a write through a follower with early
-//! commit.
+//! A `sync` on the leader must take one round trip (invariant 71). So must a write or a `sync` through a
+//! follower. The other members must have committed a write before its client can reach them.
 
 use super::links::require;
 use super::script::{CLIENT, set};
@@ -12,7 +12,7 @@ use crate::protocol::Op;
 /// Connects the client to the leader (`role` 0) or a follower, and adds the latency. Returns the members, leader first.
 fn connect_far(s: &mut Script, role: usize) -> Step<[usize; 3]> {
     s.connect_to(s.roles::<3>()[role])?;
-    (0..3).for_each(|member| s.set_link_speed(member, 40, None));
+    (0..s.members.len()).for_each(|member| s.set_link_speed(member, 40, None));
     s.wait_ms(2_000).map(|()| s.roles())
 }
 
@@ -24,6 +24,91 @@ fn a_write_on_a_follower_takes_one_round_trip() {
         connect_far(s, 1)?;
         s.within_ms_or_violate(10 * 55, 71, |s| (0..10).try_for_each(|_| s.write(b"early")))
     });
+}
+
+/// Writes through the client's member. `travel_us` after the reply, every member must have committed the write.
+fn write_and_look_elsewhere(s: &mut Script, travel_us: u64) -> Step {
+    s.write(b"fresh")?;
+    let applied = |s: &Script| Vec::from_iter(s.members.iter().flat_map(|it| &it.server).map(|it| it.applied[0]));
+    let written = applied(s).into_iter().max().unwrap_or(0);
+    s.run_until(s.now_us + travel_us)?;
+    require(applied(s).iter().all(|zxid| *zxid >= written), 71, "every member has committed the write")?;
+    s.wait_ms(100)
+}
+
+/// The client's next request reaches the leader 2 ms faster than the follower's packets do.
+/// Without the marked branch, invariant 71 fails (a write is seen through other members).
+#[test]
+fn the_leader_commits_before_the_writer_can_ask_it() {
+    scenario(&fault_free_plan(), "the ACK has a head start", Invariant(71), |s| {
+        connect_far(s, 1)?;
+        (0..10).try_for_each(|_| write_and_look_elsewhere(s, 18_000))
+    });
+}
+
+/// The other follower's disk takes 30 ms, which is longer than the client's way to that follower.
+/// Without the marked branch, invariant 71 fails (a write is seen through other members).
+#[test]
+fn a_follower_with_a_slow_disk_commits_before_the_writer_can_ask_it() {
+    scenario(&fault_free_plan(), "a reply waits for the slower disk", Invariant(71), |s| {
+        let [_, _, other] = connect_far(s, 1)?;
+        s.slow_down_disk_ms(other, 30);
+        (0..30).try_for_each(|_| s.write(b"timed").and_then(|()| s.wait_ms(100)))?;
+        (0..10).try_for_each(|_| write_and_look_elsewhere(s, 20_000))
+    });
+}
+
+/// An observer learns of a write only from the leader's commit.
+/// Without the marked branch, invariant 71 fails (a write is seen through other members).
+#[test]
+fn an_observer_commits_before_the_writer_can_ask_it() {
+    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
+    scenario(&plan, "all learners commit early or none", Invariant(71), |s| {
+        connect_far(s, 1)?;
+        (0..10).try_for_each(|_| write_and_look_elsewhere(s, 20_000))
+    });
+}
+
+/// Each sync follows a write that is not committed yet. Ten such pairs must take at most 55 ms each on average.
+/// Without the marked branch, invariant 71 fails (one round trip).
+#[test]
+fn a_sync_behind_a_write_takes_one_round_trip() {
+    scenario(&fault_free_plan(), "a follower places its syncs", Invariant(71), |s| {
+        connect_far(s, 1)?;
+        s.within_ms_or_violate(10 * 55, 71, |s| (0..10).try_for_each(|_| write_and_sync(s)))
+    });
+}
+
+fn write_and_sync(s: &mut Script) -> Step {
+    s.send_request(set(b"before the sync"));
+    s.request(Op::Sync { path: "/".into() })
+}
+
+/// The leader's answer to a sync arrives before the follower has committed the earlier write.
+/// Without the marked branch, invariant 1 fails (replies keep the order of the requests).
+#[test]
+fn a_sync_is_answered_after_the_write_before_it() {
+    scenario(&fault_free_plan(), "a sync waits for the proposals before it", Invariant(1), |s| {
+        connect_far(s, 1)?;
+        write_and_sync(s).map_err(|why| why.breaks(&[1]))
+    });
+}
+
+/// The follower has the leader's answer to two syncs, but the write before them is on no disk when the leader fails.
+/// All three requests must be answered on the same connection (invariant 39).
+#[test]
+fn syncs_are_repeated_with_the_write_that_they_waited_for() {
+    let scripted_steps = |s: &mut Script| {
+        let [leader, follower, other] = connect_far(s, 1)?;
+        s.block_one_way(leader, other);
+        [leader, follower].into_iter().for_each(|member| s.stall_disk_ms(member, 100));
+        s.send_request(set(b"not committed"));
+        (0..2).for_each(|_| s.send_request(Op::Sync { path: "/".into() }));
+        s.wait_ms(50)?;
+        s.stop(leader);
+        s.request(Op::GetData { path: "/".into(), watch: false })
+    };
+    seeds().for_each(|seed| assert_no_violation(run_script(seed, &fault_free_plan(), &scripted_steps)));
 }
 
 /// Ten syncs on the leader must take at most 46 ms each on average.

@@ -1,4 +1,4 @@
-//! A model of `ringkeeper.earlyCommit`, in which a follower commits what both its own disk and the leader's have. It
+//! A model of early commit, in which a follower commits what both its own disk and the leader's have. It
 //! has a leader, two followers and one election. One leader writes all entries, so a log is represented by its length.
 //!
 //! A follower may learn any earlier state of the leader at any time, which covers delayed and lost packets.
@@ -6,9 +6,11 @@
 use stateright::{Model, Property};
 
 use super::{is_large, must_break, must_hold};
+use crate::leader::early_commit::reply_delay_us;
 
 const KEPT: &str = "what a client has seen is in every later epoch";
 const FRESH: &str = "a sync on the leader shows all that any client had seen before it";
+const FRESH_ON_FOLLOWER: &str = "a sync on a follower shows all that any client had seen before it";
 
 const LEADER: usize = 0;
 
@@ -22,6 +24,8 @@ enum Rule {
     SyncAwaitsProposals,
     /// C4: a synchronizing learner also stores the outstanding proposals.
     EmptyDiskGetsProposals,
+    /// C8: a follower answers a sync when it has committed the leader's last proposal.
+    FollowerAwaitsProposals,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -41,9 +45,10 @@ struct State {
     committed: u8,
     /// The most that any client has seen.
     seen: u8,
-    /// A sync: what it waits for, and what had been seen before it.
-    sync: Option<(u8, u8)>,
-    is_stale: bool,
+    /// A sync: the member that was asked, what it waits for, and what had been seen before it.
+    sync: Option<(usize, u8, u8)>,
+    /// The member whose answer to a sync has shown too little.
+    stale_at: Option<usize>,
     /// The member that has lost its disk, and has no vote.
     empty: Option<usize>,
     /// After the election: the member that took no part in it, and the length of the new leader's log.
@@ -61,7 +66,7 @@ enum Step {
     Tell(usize),
     /// The member commits what it can, and a client reads it.
     Show(usize),
-    AskSync,
+    AskSync(usize),
     AnswerSync,
     LoseDisk(usize),
     /// The leader synchronizes the member that lost its disk.
@@ -73,6 +78,11 @@ impl EarlyCommit {
     /// Returns `with`, or `without` if this rule is switched off.
     fn pick(&self, rule: Rule, with: u8, without: u8) -> u8 {
         if self.without == Some(rule) { without } else { with }
+    }
+
+    /// What a follower may commit without a COMMIT.
+    fn quorum_point(&self, s: &State, it: usize) -> u8 {
+        s.leader_durable[it].min(self.pick(Rule::FollowerCountsItsDisk, s.durable[it], s.logged[it]))
     }
 }
 
@@ -94,7 +104,10 @@ impl Model for EarlyCommit {
             steps.extend((0..3).filter(|left| s.empty.is_none_or(|it| it == *left)).map(Step::ElectWithout));
             steps.extend((0..3).filter(|_| s.empty.is_none()).map(Step::LoseDisk));
             steps.extend(s.empty.filter(|it| *it != LEADER).map(Step::Refill));
-            steps.extend(is_in(LEADER).then_some(if s.sync.is_none() { Step::AskSync } else { Step::AnswerSync }));
+            // The followers are alike, so one of them is enough.
+            let askers = [LEADER, 1].into_iter().filter(|it| is_in(*it) && is_in(LEADER) && s.sync.is_none());
+            steps.extend(askers.map(Step::AskSync));
+            steps.extend(s.sync.filter(|(asker, ..)| is_in(*asker)).map(|_| Step::AnswerSync));
         }
     }
 
@@ -115,17 +128,17 @@ impl Model for EarlyCommit {
                 s.committed = s.committed.max(disks[1]);
                 s.seen = s.seen.max(s.committed);
             }
-            Step::Show(it) => {
-                s.seen = s.seen.max(s.leader_durable[it].min(self.pick(
-                    Rule::FollowerCountsItsDisk,
-                    s.durable[it],
-                    s.logged[it],
-                )))
+            Step::Show(it) => s.seen = s.seen.max(self.quorum_point(&s, it)),
+            Step::AskSync(it) => {
+                let rule = if it == LEADER { Rule::SyncAwaitsProposals } else { Rule::FollowerAwaitsProposals };
+                s.sync = Some((it, self.pick(rule, s.logged[LEADER], s.committed), s.seen))
             }
-            Step::AskSync => {
-                s.sync = Some((self.pick(Rule::SyncAwaitsProposals, s.logged[LEADER], s.committed), s.seen))
+            Step::AnswerSync => {
+                let (it, awaited, seen_before) = s.sync.take()?;
+                // The member answers as soon as it has committed `awaited`, and may have committed no more.
+                let can_commit = if it == LEADER { s.committed } else { s.committed.max(self.quorum_point(&s, it)) };
+                s.stale_at = ((awaited <= can_commit).then_some(awaited)? < seen_before).then_some(it);
             }
-            Step::AnswerSync => s.is_stale = s.committed < s.sync.take_if(|(awaited, _)| *awaited <= s.committed)?.1,
             // What a leader has said before it lost its disk may still arrive.
             Step::LoseDisk(it) => s.empty = Some(it),
             Step::Refill(it) => {
@@ -142,7 +155,8 @@ impl Model for EarlyCommit {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(KEPT, |_, s: &State| s.next.is_none_or(|(_, log)| s.seen <= log)),
-            Property::always(FRESH, |_, s: &State| !s.is_stale),
+            Property::always(FRESH, |_, s: &State| s.stale_at != Some(LEADER)),
+            Property::always(FRESH_ON_FOLLOWER, |_, s: &State| s.stale_at != Some(1)),
             Property::sometimes("a follower is the first to know", |_, s: &State| s.seen > s.committed),
         ]
     }
@@ -162,7 +176,36 @@ fn each_rule_is_needed() {
         (FollowerCountsItsDisk, KEPT),
         (SyncAwaitsProposals, FRESH),
         (EmptyDiskGetsProposals, KEPT),
+        (FollowerAwaitsProposals, FRESH_ON_FOLLOWER),
     ] {
         must_break(EarlyCommit { without: Some(rule), writes: 2 }, promise);
     }
+}
+
+/// Rule C7 in steady state. Times count from the proposal. `f` is the writer's follower and `g` the other one. `ways`
+/// has the one-way times from the leader to `f`, from the leader to `g`, and from `f` to `g`.
+fn is_seen_everywhere(ways: [u64; 3], disks: [u64; 3], delay: impl Fn(u64, u64, u64) -> u64) -> bool {
+    let ([to_f, to_g, f_to_g], [leaders_disk, fs_disk, gs_disk]) = (ways, disks);
+    let mut acks = [leaders_disk, 2 * to_f + fs_disk, 2 * to_g + gs_disk];
+    acks.sort_unstable();
+    let leader_commits = acks[1];
+    let commits = |way: u64, disk: u64, delay: u64| way + leader_commits.min(disk.max(leaders_disk) + delay);
+    let reply = commits(to_f, fs_disk, delay(2 * to_f, fs_disk, fs_disk.max(gs_disk)));
+    leader_commits < reply + to_f && commits(to_g, gs_disk, 0) <= reply + f_to_g
+}
+
+#[test]
+fn every_member_commits_a_write_before_its_client_can_reach_it() {
+    let triples = |values: [u64; 5]| values.into_iter().flat_map(move |a| values.map(|b| values.map(|c| [a, b, c])));
+    // No detour is faster than the direct way.
+    let is_triangle = |[a, b, c]: &[u64; 3]| a.abs_diff(*b) <= *c && *c <= a + b;
+    let holds = |delay: &dyn Fn(u64, u64, u64) -> u64| {
+        let mut layouts = triples([50, 500, 1_000, 2_000, 30_000]).flatten().filter(is_triangle);
+        layouts.all(|ways| {
+            triples([20, 200, 1_000, 5_000, 50_000]).flatten().all(|disks| is_seen_everywhere(ways, disks, delay))
+        })
+    };
+    assert!(holds(&reply_delay_us));
+    assert!(!holds(&|_, own, slowest| reply_delay_us(0, own, slowest)), "without the head start");
+    assert!(!holds(&|round_trip, own, _| reply_delay_us(round_trip, own, own)), "without the other disk");
 }

@@ -106,6 +106,8 @@ pub(crate) struct LeaseRequests {
     first_asked_at: Option<Instant>,
     /// The next lease request says that the operator wants this server to lead.
     pub asks_to_lead: bool,
+    /// `ringkeeper.earlyCommit` is on.
+    pub commits_early: bool,
     /// The leader priority that this server claims. 0 means none.
     pub priority: u8,
     /// How many other voters this server reaches. Only updated while it claims a priority.
@@ -190,6 +192,7 @@ impl Leases {
             // The reply to a reconnecting client must wait until its move is committed. If this flag is true, this
             // learner delays the reply itself. If it is false, the leader delays its answer to the learner.
             awaits_moves: !settings.observer && observers.is_none(),
+            commits_early: following.lease_requests.commits_early && !settings.observer && observers.is_none(),
             // This flag and `has_keeper_writes` announce features that this release always has.
             shares_touches: true,
             priority: following.lease_requests.priority,

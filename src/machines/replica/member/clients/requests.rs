@@ -93,7 +93,7 @@ pub(crate) enum State {
     Overtaken(Zxid),
     /// Ordered by this server as leader. Has the zxid, and the position of the answer in the `ReleaseQueue`.
     Ordered(Zxid, u64),
-    /// Logged with this zxid. The answer waits for the commit.
+    /// Logged with this zxid, or a sync that the leader has placed behind it. The answer waits for the commit.
     Proposed(Zxid),
     /// Needs no more tracking, and can be removed.
     Done,
@@ -225,11 +225,11 @@ impl Requests {
         Some(entry)
     }
 
-    /// Finishes and returns the oldest unanswered sync.
-    pub(crate) fn take_sync(&mut self) -> Option<&Request> {
+    /// Returns the oldest unanswered sync, which gets the state `next`.
+    pub(crate) fn take_sync(&mut self, next: State) -> Option<&Request> {
         let id = self.syncs.pop_front()?;
         let entry = self.get_mut(id);
-        entry.state = State::Done;
+        entry.state = next;
         Some(&entry.request)
     }
 
@@ -356,11 +356,11 @@ impl Requests {
     /// a new answer, but a handshake, for example, does not. Returns the connections that would wait forever for such
     /// an answer. The caller closes them.
     pub(crate) fn on_truncated(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
-        let mut to_resubmit = BTreeSet::new();
+        let mut to_resubmit = BTreeMap::<_, usize>::new();
         for Entry { state, request, .. } in std::mem::take(self).entries {
             let is_truncated = matches!(state, State::Proposed(zxid) | State::Overtaken(zxid) if zxid > to);
-            if is_truncated && let (Request::Write(write, _), State::Proposed(zxid)) = (&request, state) {
-                to_resubmit.insert((zxid, write.origin));
+            if is_truncated && let (Request::Write(it, _) | Request::Sync(it), State::Proposed(zxid)) = (&request, state) {
+                *to_resubmit.entry((zxid, it.origin)).or_default() += 1;
             }
             self.push(request, if is_truncated { State::Sent } else { state });
         }
@@ -369,8 +369,10 @@ impl Requests {
             let is_resubmitted = match answer.kind {
                 // Barriers are repeated in each epoch.
                 AnswerKind::Reply { .. } if is_barrier(answer.to) => true,
-                // Each resubmitted write replaces one dropped reply.
-                AnswerKind::Reply { .. } => to_resubmit.remove(&(zxid, answer.to)),
+                // Each resubmitted request replaces one dropped reply.
+                AnswerKind::Reply { .. } => {
+                    to_resubmit.get_mut(&(zxid, answer.to)).filter(|it| **it > 0).map(|count| *count -= 1).is_some()
+                }
                 _ => false,
             };
             if !is_resubmitted {
@@ -385,7 +387,7 @@ impl Requests {
         let mut answers = Vec::new();
         while let Some(State::Overtaken(zxid)) = self.syncs.front().map(|id| self.get(*id).state)
             && zxid <= through
-            && let Some(Request::Sync(sync)) = self.take_sync()
+            && let Some(Request::Sync(sync)) = self.take_sync(State::Done)
         {
             answers.push((zxid, sync_answer(sync)));
         }

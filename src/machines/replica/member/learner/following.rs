@@ -20,6 +20,7 @@ use ringkeeper_zab::{Learner, Learners, ObserverMaster, View};
 
 use super::dialling::LeaderConnection;
 use super::digests::Digests;
+use super::early_commit::ReplyDelays;
 use super::rejoin::Rejoin;
 use super::sync::Synchronization;
 use crate::replica::EnsembleSettings;
@@ -47,6 +48,7 @@ pub(crate) struct Following {
     pub lease_requests: LeaseRequests,
     /// A lease request has been answered, so the leader's protocol extensions are known. Never reset.
     pub has_lease: bool,
+    pub(super) reply_delays: ReplyDelays,
     /// Set if this server is an observer master. Implies `is_up_to_date`.
     master: Option<Box<ObserverMaster>>,
     /// The last zxid that the leader has reported as committed. Clients see those commits only after UPTODATE.
@@ -80,6 +82,7 @@ impl Following {
             rejoin: None,
             lease_requests: LeaseRequests::default(),
             has_lease: false,
+            reply_delays: ReplyDelays::default(),
             master: None,
             committed: Zxid::ZERO,
             committed_by_leader: Zxid::ZERO,

@@ -2,7 +2,7 @@
 //!
 //! - A write is answered by a transaction with the same session and cxid. A transaction that matches no write belongs
 //!   to another server's client, and is never an error (ZOOKEEPER-2684).
-//! - A SYNC packet answers the oldest unanswered `sync`.
+//! - A SYNC packet answers the oldest unanswered `sync`. If it names a zxid, the reply waits for that commit.
 //! - A revalidation is matched by its session id.
 //!
 //! Some clients restart their xids on each connection, so two writes of a session can have the same cxid. When a client
@@ -20,7 +20,7 @@
 use bytes::Bytes;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Submit};
 use ringkeeper_state::session::Owner;
-use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid};
+use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::Forwarded;
@@ -212,8 +212,10 @@ impl FollowHandler<'_> {
     }
 
     /// The leader has answered the oldest `sync`.
-    pub(crate) fn on_synced(&mut self, cx: &mut Context<'_>) {
-        match self.clients.requests.take_sync() {
+    pub(crate) fn on_synced(&mut self, after: Zxid, cx: &mut Context<'_>) {
+        let must_wait = after > cx.core.zxids.committed && mark("a sync waits for the proposals before it");
+        match self.clients.requests.take_sync(if must_wait { State::Proposed(after) } else { State::Done }) {
+            Some(Request::Sync(sync)) if must_wait => cx.core.release_queue.answer_after(after, sync_answer(sync)),
             Some(Request::Sync(sync)) => cx.core.answer_now(sync.origin, sync_answer(sync).kind, cx.out),
             Some(Request::ObserverSync(link)) => {
                 if let Some(master) = self.following.master() {

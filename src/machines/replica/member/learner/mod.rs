@@ -10,6 +10,7 @@
 
 pub(super) mod dialling;
 pub(super) mod digests;
+mod early_commit;
 pub(super) mod following;
 pub(super) mod forwarding;
 mod liveness;
@@ -105,7 +106,9 @@ impl Member {
         let mut connection = LeaderConnection::new(attempts, choice);
         connection.connect_when_due(&mut self.links, self.ensemble.voting.link_ids(), cx);
         self.forget_masters_request();
-        self.role = Role::Following(Box::new(Following::new(learner, connection, now)));
+        let mut following = Following::new(learner, connection, now);
+        following.lease_requests.commits_early = self.ensemble.tuning.early_commit_from_us.is_some();
+        self.role = Role::Following(Box::new(following));
         if is_new_master && self.epoch_change.is_planned() {
             // The leader expects these clients' requests through the old observer master, so they cannot stay.
             self.clients.disconnect_all(&mut self.epoch_change, cx);
@@ -171,7 +174,7 @@ impl Member {
             LearnerEffect::Revalidated { session: LEASE_REQUEST, .. } => handler.on_lease_granted(cx)?,
             LearnerEffect::Revalidated { session, valid } => handler.on_revalidated(Revalidated { session, valid }, cx),
             LearnerEffect::Notice(notice) => self.on_masters_notice(&notice, cx),
-            LearnerEffect::Synced => handler.on_synced(cx),
+            LearnerEffect::Synced { after } => handler.on_synced(after, cx),
 
             // The end of the epoch. `Prepare` asks this server to lead the next one.
             LearnerEffect::Prepare if handler.clients.is_shutting_down() => {}

@@ -28,7 +28,7 @@ impl FollowHandler<'_> {
     pub(crate) fn on_truncate(&mut self, truncate_zxid: Zxid, cx: &mut Context<'_>) {
         let epoch = self.following.epoch();
         let last_zxid = cx.core.zxids.proposed;
-        // Rule C4: with `ringkeeper.earlyCommit`, this follower may have committed more than the leader, and keeps
+        // Rule C4: with early commits, this follower may have committed more than the leader, and keeps
         // those commits.
         let has_committed_early = cx.core.zxids.committed > truncate_zxid.max(epoch.begin());
         let holds_clients = self.clients.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch));
