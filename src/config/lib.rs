@@ -18,6 +18,7 @@
 //! assemble.rs, membership.rs, ports.rs       values and checks that depend on several keys
 //! model.rs, quorum.rs, http.rs               the resulting structs
 //! live.rs              reloads on SIGHUP
+//! live_placement.rs    placements that running threads can take
 //! rewrite.rs           rewrites zoo.cfg after a reconfig
 //! memory.rs            defaults that depend on the available memory
 //! topology.rs, cgroup.rs                     the host's CPUs and limits
@@ -47,6 +48,7 @@ pub mod jvm;
 pub mod kept_lists;
 pub mod keys;
 mod live;
+pub mod live_placement;
 mod load;
 mod login;
 mod lost_flags;

@@ -1,4 +1,5 @@
 //! Reloads the configuration on SIGHUP. *Live* settings take effect at once, and all others at the next start.
+//! `live_placement.rs` has the settings for CPUs.
 
 use std::collections::BTreeSet;
 
@@ -111,11 +112,7 @@ impl Config {
             return Err(without_fallback(&warning.to_string()).to_owned());
         }
         let mut config = self.with_live(live_config);
-        for setting in &mut config.effective {
-            if let Some(updated) = live().find(|it| it.key == setting.key) {
-                setting.clone_from(updated);
-            }
-        }
+        config.copy_effective(new, is_live);
         // The access rules come from a file of their own, and are compared and copied separately.
         let rules = access::reload::take(&mut config, new)?;
         let candidate = access::reload::take_candidate(&mut config, new);
@@ -129,19 +126,31 @@ impl Config {
 
     /// Whether `snapCount` is unset. The interval between snapshots then grows with the size of the tree.
     pub fn snapshots_by_bytes(&self) -> bool {
-        self.journal.snap_count == super::JournalConfig::default().snap_count
-            && !self.effective.iter().any(|setting| setting.key == "snapCount" && setting.place.is_some())
+        self.journal.snap_count == super::JournalConfig::default().snap_count && !self.is_set("snapCount")
     }
 
     /// The rate at which a stopping member disconnects clients. With TLS the default is lower: the number of handshakes
     /// that one core can sign per second with the slowest common key type.
     pub fn drain_per_second(&self) -> u64 {
         let is_explicit = self.quorum.drain_per_second != super::QuorumConfig::default().drain_per_second
-            || self.effective.iter().any(|it| it.key == "ringkeeper.drainPerSecond" && it.place.is_some());
+            || self.is_set("ringkeeper.drainPerSecond");
         if self.client.secure.is_on() && !is_explicit { 200 } else { self.quorum.drain_per_second.into() }
     }
 
-    fn value(&self, key: &str) -> &str {
+    /// Whether the operator has given the setting, even with its default value.
+    pub fn is_set(&self, key: &str) -> bool {
+        self.effective.iter().any(|it| it.key == key && it.place.is_some())
+    }
+
+    pub(super) fn copy_effective(&mut self, new: &Config, is_copied: impl Fn(&str) -> bool) {
+        for setting in self.effective.iter_mut().filter(|it| is_copied(&it.key)) {
+            if let Some(updated) = new.effective.iter().find(|it| it.key == setting.key) {
+                setting.clone_from(updated);
+            }
+        }
+    }
+
+    pub(super) fn value(&self, key: &str) -> &str {
         self.effective.iter().find(|setting| setting.key == key).map_or("", |setting| &setting.value)
     }
 

@@ -27,7 +27,7 @@ pub struct Core {
     pub may_spin: bool,
 }
 
-/// Every executor of the server; exactly one runs the replica, and shards are numbered from 0 without gaps.
+/// Every executor of the server; only the first runs the replica, and shards are numbered from 0 without gaps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
     pub cores: Vec<Core>,
@@ -85,18 +85,17 @@ pub(super) fn in_order(cpus: &[usize], cores: &CoresConfig) -> Result<Placement,
             placed.push(Core { cpu: Some(cpu), replica: false, shard: Some(shard), may_spin: false });
         }
     }
-    apply_pinning(&mut placed, cores.pin);
+    placed.iter_mut().for_each(|core| core.cpu = core.cpu.filter(|_| cores.pin));
+    allow_spinning(&mut placed, true);
     Ok(Placement { cores: placed })
 }
 
-/// Marks the executors that may spin, and takes the CPUs away again where pinning is off.
-fn apply_pinning(placed: &mut [Core], pin: bool) {
+/// Lets each pinned executor spin that is the only one on its CPU, or none at all.
+pub(super) fn allow_spinning(placed: &mut [Core], is_allowed: bool) {
     for index in 0..placed.len() {
         let cpu = placed[index].cpu;
-        placed[index].may_spin = pin && placed.iter().filter(|core| core.cpu == cpu).count() == 1;
-    }
-    if !pin {
-        placed.iter_mut().for_each(|core| core.cpu = None);
+        placed[index].may_spin =
+            is_allowed && cpu.is_some() && placed.iter().filter(|core| core.cpu == cpu).count() == 1;
     }
 }
 

@@ -5,7 +5,7 @@ use super::Config;
 use super::cpuset::CpuSet;
 use super::error::ConfigError;
 use super::model::CoresConfig;
-use super::placement::{Placement, check_cpus, contradiction, in_order, outside};
+use super::placement::{Placement, allow_spinning, check_cpus, contradiction, in_order, outside};
 use super::topology::{Cpu, Topology};
 
 /// Each shard has an index of the tree and applies every write, so the default stays low even on a large host.
@@ -46,21 +46,22 @@ impl ThreadPlan {
 
 /// Isolated CPUs may be reserved for another program. They count only if a setting names them, or there are no others.
 pub fn usable(topology: &Topology, config: &Config) -> Topology {
-    let sets =
-        [config.cores.journal_cpus.clone(), config.cores.background_cpus.clone(), config.cores.shard_cpus.clone()];
-    let is_named = |cpu| config.cores.replication_cpu == Some(cpu) || sets.iter().flatten().any(|it| it.contains(cpu));
+    let named = named_cpus(config);
     let mut usable = topology.clone();
     if topology.cpus.iter().any(|cpu| !cpu.is_isolated) {
-        usable.cpus.retain(|cpu| !cpu.is_isolated || is_named(cpu.number));
+        usable.cpus.retain(|cpu| !cpu.is_isolated || named.contains(cpu.number));
     }
     usable
 }
 
-/// Whether a setting names any CPU.
+/// The CPUs that any setting names.
+pub fn named_cpus(config: &Config) -> CpuSet {
+    let sets = named_for_helpers(config).into_iter().chain([config.cores.shard_cpus.as_ref()]).flatten();
+    sets.flat_map(CpuSet::as_slice).copied().chain(config.cores.replication_cpu).collect()
+}
+
 pub fn names_cpus(config: &Config) -> bool {
-    config.cores.shard_cpus.is_some()
-        || config.cores.replication_cpu.is_some()
-        || named_for_helpers(config).iter().any(Option::is_some)
+    !named_cpus(config).is_empty()
 }
 
 fn named_for_helpers(config: &Config) -> [Option<&CpuSet>; 2] {
@@ -83,7 +84,7 @@ fn check_helper_cpus(mask: &CpuSet, config: &Config) -> Result<(), ConfigError> 
 
 /// The CPUs available to executors: all except those that the settings assign only to helpers. If that leaves none,
 /// returns all CPUs.
-fn without_helpers(topology: &Topology, config: &Config) -> Topology {
+pub(super) fn without_helpers(topology: &Topology, config: &Config) -> Topology {
     let (cores, helpers) = (&config.cores, named_for_helpers(config));
     let mut rest = topology.clone();
     rest.cpus.retain(|&Cpu { number, .. }| {
@@ -114,10 +115,13 @@ fn executors(topology: &Topology, config: &Config) -> Result<Placement, ConfigEr
         order.truncate(in_node.min(1 + DEFAULT_SHARDS_MAX).min(quota_cpus.unwrap_or(usize::MAX)));
     }
     // Do not pin by default under a quota. Servers in other cgroups share the CPUs, and would all choose the same ones.
-    let is_pin_set = config.effective.iter().any(|it| it.key == "ringkeeper.pin" && it.place.is_some());
-    let wants_pinning = is_pin_set || names_cpus(config) || cores.spin_before_park_us > 0;
+    let wants_pinning = config.is_set("ringkeeper.pin") || names_cpus(config) || cores.spin_before_park_us > 0;
     let pin = cores.pin && (wants_pinning || quota_cpus.is_none());
-    in_order(&order, &CoresConfig { pin, ..cores.clone() })
+    let mut placement = in_order(&order, &CoresConfig { pin, ..cores.clone() })?;
+    // Spinning would use up a quota that does not cover every executor, and the kernel would then stop the server.
+    let is_covered = topology.quota.is_none_or(|cpus| cpus >= placement.cores.len() as f64);
+    allow_spinning(&mut placement.cores, is_covered);
+    Ok(placement)
 }
 
 impl HelperCpus {

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::path::Path;
+use std::time::Duration;
 
 use super::assemble::Outside;
 use super::cgroup::{self, Version, text};
@@ -42,10 +43,9 @@ impl Topology {
             node: nodes.iter().find(|(_, cpus)| cpus.contains(number)).map_or(0, |(node, _)| *node),
             is_isolated: isolated.contains(number),
         };
-        let groups = cgroup::folders("cpu", outside);
         Topology {
             cpus: CpuSet::from_iter(mask.iter().copied()).as_slice().iter().map(describe).collect(),
-            quota: groups.iter().filter_map(|(version, folder)| quota(*version, folder, outside)).reduce(f64::min),
+            quota: quota_and_throttled_time(outside).0,
         }
     }
 
@@ -93,6 +93,22 @@ impl Topology {
 /// Reads a kernel file that lists numbers, such as `0-3,8`. The result is empty if the file is missing or invalid.
 pub fn listed(outside: &dyn Outside, file: &str) -> CpuSet {
     text(outside, file).parse().unwrap_or_else(|_| CpuSet::from_iter([]))
+}
+
+/// The tightest CPU quota among this process's control groups, in CPUs, and the longest time for which a quota has
+/// stopped one of them.
+pub fn quota_and_throttled_time(outside: &dyn Outside) -> (Option<f64>, Duration) {
+    let groups = cgroup::folders("cpu", outside);
+    let throttled = |(version, folder): &(Version, std::path::PathBuf)| {
+        let statistics = text(outside, folder.join("cpu.stat"));
+        let number = |name: &str| statistics.lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
+        match version {
+            Version::Two => number("throttled_usec ").map(Duration::from_micros),
+            Version::One => number("throttled_time ").map(Duration::from_nanos),
+        }
+    };
+    let tightest = groups.iter().filter_map(|(version, folder)| quota(*version, folder, outside)).reduce(f64::min);
+    (tightest, groups.iter().filter_map(throttled).max().unwrap_or_default())
 }
 
 fn quota(version: Version, folder: &Path, outside: &dyn Outside) -> Option<f64> {

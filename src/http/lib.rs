@@ -17,7 +17,7 @@
 //!
 //!   monitoring: probes, scrape, slow, znode_limits
 //!   backups:    backup, backup_source, transactions, forgetting, pace, rate_limit
-//!   commands:   member, admin_ports, handover, rejoin, end_session, refusals, evidence
+//!   commands:   member, admin_ports, handover, rejoin, end_session, refusals, evidence, placement
 //!   Apache's formatting of JSON: jackson
 //! ```
 //!
@@ -46,6 +46,7 @@ mod member;
 mod operator;
 pub mod origin;
 mod pace;
+mod placement;
 mod probes;
 mod rate_limit;
 pub mod refusals;
@@ -70,6 +71,7 @@ pub use commands::{COMMANDS, Command};
 pub use failure::Failure;
 pub use listener::{Caller, HttpListener, Keys, Purpose, connection_to_evict};
 pub use machines::{CallSender, MachineCall, Machines, Unanswered};
+pub use placement::{Changes, Threads};
 pub use probes::readiness;
 use ringkeeper_config::Config;
 use ringkeeper_state::tree::auth::AuthRules;

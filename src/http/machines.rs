@@ -5,6 +5,7 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use ringkeeper_config::Core;
 use ringkeeper_machines::admin::ExecutorLoad;
 use ringkeeper_machines::replica::{self, Replica};
 use ringkeeper_machines::shard::{self, Lists, Shard};
@@ -15,6 +16,7 @@ use ringkeeper_wire::base::{Now, limits};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::Threads;
 use super::words::offload_if_long;
 
 /// Work for the machine `M`, whose effects are `E`. Clients of that executor wait while it runs.
@@ -42,6 +44,7 @@ struct Executors {
     /// For each kind of survey in progress, the callers that wait for the next one.
     waiting: Mutex<Vec<(SurveyKind, Vec<Waiter>)>>,
     loads: OnceLock<Vec<Arc<Mutex<ExecutorLoad>>>>,
+    threads: OnceLock<Arc<dyn Threads>>,
 }
 
 type Waiter = oneshot::Sender<Result<Arc<Report>, Unanswered>>;
@@ -90,6 +93,7 @@ impl Machines {
             shards,
             waiting: Mutex::default(),
             loads: OnceLock::new(),
+            threads: OnceLock::new(),
         });
     }
 
@@ -102,7 +106,24 @@ impl Machines {
 
     pub fn loads(&self) -> Vec<ExecutorLoad> {
         let loads = self.0.get().and_then(|executors| executors.loads.get()).into_iter().flatten();
-        loads.map(|load| load.lock().expect("no holder panics").clone()).collect()
+        let cores = self.threads().map(|threads| threads.actual().executors.cores).unwrap_or_default();
+        let with_cpu = |(load, core): (&Arc<Mutex<ExecutorLoad>>, Core)| ExecutorLoad {
+            cpu: core.cpu,
+            ..load.lock().expect("no holder panics").clone()
+        };
+        loads.zip(cores).map(with_cpu).collect()
+    }
+
+    /// Call it after [`Machines::connect`].
+    pub fn show_threads(&self, threads: Arc<dyn Threads>) {
+        if let Some(executors) = self.0.get() {
+            executors.threads.get_or_init(|| threads);
+        }
+    }
+
+    /// `None` while the server starts.
+    pub(crate) fn threads(&self) -> Option<Arc<dyn Threads>> {
+        self.0.get()?.threads.get().cloned()
     }
 
     fn executors(&self) -> Result<&Executors, Unanswered> {

@@ -12,15 +12,9 @@ use serde_json::{Map, Value, json};
 use super::{Control, Failure, readiness};
 use crate::end_session::wait_as_json;
 
-/// The settings that `ringkeeper tune` must know, so that it does not advise them again. None is secret or reloadable.
-const TUNING_KEYS: [&str; 6] = [
-    "observerMasterPort",
-    "ringkeeper.earlyCommit",
-    "ringkeeper.leaderPriority",
-    "ringkeeper.pin",
-    "ringkeeper.shardCpus",
-    "ringkeeper.spinBeforeParkUs",
-];
+/// The settings that `ringkeeper tune` must know beside those for CPUs, so that it does not advise them again. None is
+/// secret or reloadable.
+const TUNING_KEYS: [&str; 3] = ["observerMasterPort", "ringkeeper.earlyCommit", "ringkeeper.leaderPriority"];
 
 #[derive(Deserialize)]
 pub(crate) struct MemberQuery {
@@ -55,7 +49,9 @@ pub(crate) async fn show(
     // `ages` holds the age in seconds of the last backups, and of the oldest state in the history.
     let (ensemble, ages) = facts.await?;
     let mechanism = control.config.auth.login.as_ref().map(|login| &login.mechanism);
-    let tuning = control.config.effective.iter().filter(|it| TUNING_KEYS.contains(&it.key.as_str()));
+    let threads = control.machines.threads();
+    let for_cpus = threads.as_ref().map(|threads| threads.settings()).unwrap_or_default();
+    let tuning = control.config.effective.iter().filter(|it| TUNING_KEYS.contains(&it.key.as_str())).chain(&for_cpus);
     Ok(Json(json!({
         "ensemble": ensemble.map(|id| id.to_string()),
         "name": control.config.console.name,
@@ -82,6 +78,7 @@ pub(crate) async fn show(
         "principal": mechanism.and_then(|it| it.keytab()?.principal.as_ref()),
         "key_file": (*control.admin_key).as_ref().and_then(|key| key.file.to_str()),
         "has_session": has_session,
+        "placement": threads.map(|threads| threads.configured().summary()),
         "tuning": Map::from_iter(tuning.map(|it| (it.key.clone(), it.served_value().into()))),
     })))
 }

@@ -44,7 +44,8 @@ pub(crate) async fn metrics(State(control): State<Control>) -> Result<impl IntoR
     let text = scrapes.exporter.lock().expect("no holder panics").scrape(&report, process.as_ref(), now);
     let mut loads = control.machines.loads();
     loads.iter_mut().for_each(|load| load.cpu_wait = load.thread_id.and_then(cpu_wait));
-    let text = text + &scrape_executors(&loads) + &scrape_znode_limits(&ratios);
+    let limits = control.machines.threads().map(|threads| threads.limits()).unwrap_or_default();
+    let text = text + &scrape_executors(&loads, &limits) + &scrape_znode_limits(&ratios);
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text))
 }
 

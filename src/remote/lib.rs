@@ -6,7 +6,7 @@
 //!   roll.rs                 which members are in sync                codes.rs  the admin port's error codes
 //!   undialable.rs           voters that the leader cannot dial
 //!
-//!   answers of the admin port: evidence.rs, refusals.rs, slow.rs
+//!   answers of the admin port: evidence.rs, placement.rs, refusals.rs, slow.rs
 //! ```
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
@@ -15,6 +15,7 @@ mod args;
 pub mod codes;
 pub mod evidence;
 pub mod http;
+pub mod placement;
 pub mod refusals;
 pub mod roll;
 mod slow;

@@ -386,7 +386,10 @@ fn settings(config: &Config, args: &CheckArgs) -> String {
     };
     let lines: String = config.effective.iter().filter(|it| shows_defaults || it.place.is_some()).map(line).collect();
     match shows_defaults {
-        true => format!("{lines}# reloaded on SIGHUP, without a restart: {}\n", LIVE_KEYS.join(" ")),
+        true => format!(
+            "{lines}# reloaded on SIGHUP, without a restart: the CPUs of the threads, and {}\n",
+            LIVE_KEYS.join(" ")
+        ),
         false => format!("{lines}# --all lists the defaults, too\n"),
     }
 }

@@ -102,7 +102,7 @@ pub fn run(request: Request, follow_log_level: fn(&Config)) -> Outcome {
     let source = ringkeeper_server::Source { request, on_taken: follow_log_level };
     // If root runs the server on the systemd service's data, return the files to the service's user afterwards.
     let as_root = RootServer::detect(&config).inspect(|it| tracing::warn!(code = "RK2115", "{}", it.warning()));
-    let outcome = ringkeeper_server::run_server(&config, &thread_plan.executors, source);
+    let outcome = ringkeeper_server::run_server(&config, &thread_plan, source);
     if let Some(Err(why)) = as_root.map(|it| it.give_files_back()) {
         tracing::warn!(code = "RK2115", "{why}");
     }

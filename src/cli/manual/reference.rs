@@ -6,6 +6,7 @@ use clap::CommandFactory;
 use ringkeeper_config::LIVE_KEYS;
 use ringkeeper_config::environment::{VARIABLES, confluent_variables};
 use ringkeeper_config::keys::{Class, KEYS, Key, Origin};
+use ringkeeper_config::live_placement::PLACEMENT_KEYS;
 use ringkeeper_http::{COMMANDS, ROUTES};
 use ringkeeper_machines::admin::{Metric, catalogue};
 
@@ -121,6 +122,8 @@ fn settings() -> String {
         };
         let live = if LIVE_KEYS.contains(name) {
             "; changes [without a restart](../configuration.md#reloading-settings)"
+        } else if PLACEMENT_KEYS.contains(name) && *name != "ringkeeper.shards" {
+            "; changes [without a restart](../configuration.md#reloading-settings) if the same threads can take the new placement"
         } else {
             ""
         };

@@ -18,6 +18,18 @@ pub struct ExecutorLoad {
     pub recent: Work,
 }
 
+/// What restricts the server's use of CPUs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CpuLimits {
+    /// The number of CPUs in its affinity mask.
+    pub cpus: usize,
+    /// The control group's CPU time, in CPUs.
+    pub quota: Option<f64>,
+    /// How long the quota has stopped the control group.
+    pub throttled: Duration,
+    pub is_pinned: bool,
+}
+
 /// What an executor did during a period of the length `time`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Work {

@@ -27,7 +27,7 @@ mod render;
 mod survey;
 
 pub use audit::{AuditLine, audit_lines};
-pub use executors::{ExecutorLoad, Work};
+pub use executors::{CpuLimits, ExecutorLoad, Work};
 pub use prometheus::{Exporter, Metric, Process, ZnodeRatios, catalogue, scrape_executors, scrape_znode_limits};
 pub(crate) use render::NOT_SERVING;
 pub(crate) use render::not_whitelisted;

@@ -88,6 +88,12 @@ impl<'a> MetricSources<'a> {
         MetricSources(shards.chain(report.replica.metrics.as_deref()).collect())
     }
 
+    /// Also has what `srst` has cleared.
+    pub(super) fn since_start(report: &'a Report) -> MetricSources<'a> {
+        let present = MetricSources::of(report).0.into_iter();
+        MetricSources(present.flat_map(|it| [it].into_iter().chain(it.cleared.as_deref())).collect())
+    }
+
     /// The name, count and help text of every counter. `Counter` has ZooKeeper's counters. `Limit` counts how often
     /// clients hit one of ringkeeper's own limits, and `Extra` counts uses of features that ZooKeeper lacks.
     pub(super) fn counters(&self) -> impl Iterator<Item = (&'static str, u64, &'static str)> {

@@ -11,7 +11,7 @@ use ringkeeper_state::mail::metrics::{Advanced, Basic, Metrics, Summary};
 use ringkeeper_state::mail::{Histogram, HostFacts, Latencies, Report, RequestKind, STAGES, Spread};
 use ringkeeper_wire::base::{Instant, ServerId};
 
-use super::executors::{ExecutorLoad, Work};
+use super::executors::{CpuLimits, ExecutorLoad, Work};
 use super::gauges::{GAUGES, GaugeInputs, PROMETHEUS_ONLY_GAUGES, QUOTA_GAUGES, sum_by_namespace};
 use super::monitor::{MetricSources, PER_NAMESPACE};
 
@@ -37,16 +37,34 @@ pub struct Metric {
 /// Every family that a server may export. Formatting an empty report registers them all.
 pub fn catalogue() -> Vec<Metric> {
     let page = Exporter::new(false).page(&Report::default(), Some(&Process::default()), Instant(0));
-    [page.families, executors(&[]).families, znode_limits(&ZnodeRatios::new()).families].concat()
+    [page.families, executors(&[], &CpuLimits::default()).families, znode_limits(&ZnodeRatios::new()).families].concat()
 }
 
 /// Formats the metrics of the executor threads, which are not part of a [`Report`].
-pub fn scrape_executors(loads: &[ExecutorLoad]) -> String {
-    executors(loads).text
+pub fn scrape_executors(loads: &[ExecutorLoad], limits: &CpuLimits) -> String {
+    executors(loads, limits).text
 }
 
-fn executors(loads: &[ExecutorLoad]) -> Page {
+fn executors(loads: &[ExecutorLoad], limits: &CpuLimits) -> Page {
     let mut page = Page::default();
+    page.family("ringkeeper_cpus", "gauge", "CPUs in the server's affinity mask at its start").sample(
+        "",
+        &[],
+        limits.cpus,
+    );
+    let help = "CPU quota of the server's control group, in CPUs; 0 without a quota";
+    page.family("ringkeeper_cpu_quota", "gauge", help).sample("", &[], limits.quota.unwrap_or(0.0));
+    let help = "time for which the kernel has stopped the server's control group, because its CPU quota was used up";
+    page.family("ringkeeper_cpu_throttled_seconds_total", "counter", help).sample(
+        "",
+        &[],
+        limits.throttled.as_secs_f64(),
+    );
+    page.family("ringkeeper_pinned", "gauge", "1 if the threads are pinned to CPUs").sample(
+        "",
+        &[],
+        u8::from(limits.is_pinned),
+    );
     let help = "time that an executor thread worked, excluding sleep and busy polling; its rate is the utilization";
     page.family("ringkeeper_executor_busy_seconds_total", "counter", help);
     loads.iter().for_each(|it| page.sample("", &[("executor", &it.name)], it.total.busy.as_secs_f64()));
@@ -127,14 +145,11 @@ pub struct Exporter {
     counters_end_with_total: bool,
     /// The saved scrapes with their times, oldest first.
     saved_scrapes: VecDeque<(Instant, Summaries)>,
-    /// The sum of [`Metrics::resets`] at the last scrape. If it changes, the metrics were reset (`srst`), and the saved
-    /// scrapes can no longer be subtracted.
-    resets: u64,
 }
 
 impl Exporter {
     pub fn new(counters_end_with_total: bool) -> Exporter {
-        Exporter { counters_end_with_total, saved_scrapes: VecDeque::new(), resets: 0 }
+        Exporter { counters_end_with_total, saved_scrapes: VecDeque::new() }
     }
 
     /// `report` must be of the kind `Metrics`.
@@ -143,7 +158,7 @@ impl Exporter {
     }
 
     fn page(&mut self, report: &Report, process: Option<&Process>, now: Instant) -> Page {
-        let (mut page, sources) = (Page::default(), MetricSources::of(report));
+        let (mut page, sources) = (Page::default(), MetricSources::since_start(report));
         gauges(&mut page, report);
         certificates(&mut page, &report.replica.host);
         for (name, count, help) in sources.counters() {
@@ -177,10 +192,6 @@ impl Exporter {
 
     /// Writes all summaries, and saves them as the baseline for the quantiles of a later scrape.
     fn summaries(&mut self, page: &mut Page, sources: &MetricSources<'_>, now: Instant) {
-        let resets = sources.0.iter().map(|source| source.resets).sum();
-        if std::mem::replace(&mut self.resets, resets) != resets {
-            self.saved_scrapes.clear();
-        }
         // The baseline is the newest saved scrape that is at least `QUANTILE_WINDOW_MS` old. Without a baseline, all
         // values count.
         let predates_window = |(at, _): &(Instant, Summaries)| now.millis_since(*at) >= QUANTILE_WINDOW_MS;
@@ -363,10 +374,12 @@ impl Page {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::mail::metrics::{Counter, Extra, Limit};
+
     use super::*;
 
     #[test]
-    fn quantiles_forget_what_is_older_than_a_minute_and_what_was_reset() {
+    fn quantiles_forget_what_is_older_than_a_minute() {
         let (mut exporter, mut metrics) = (Exporter::new(false), Metrics::default());
         let mut median = |metrics: &Metrics, seconds: u64| {
             let mut report = Report::default();
@@ -382,6 +395,31 @@ mod tests {
         metrics.reset();
         (0..2000).for_each(|at| metrics.add(Basic::Fsynctime, if at == 0 { 5000 } else { 1 }));
         assert_eq!(median(&metrics, 121), "1");
+    }
+
+    #[test]
+    fn srst_changes_no_counter_and_no_summary() {
+        let mut metrics = Metrics::default();
+        let page = |metrics: &Metrics| {
+            let mut report = Report::default();
+            report.replica.metrics = Some(Box::new(metrics.clone()));
+            Exporter::new(false).scrape(&report, None, Instant(0))
+        };
+        for round in 1..4 {
+            Counter::ALL.iter().for_each(|it| metrics.count(*it));
+            Limit::ALL.iter().for_each(|it| metrics.meet(*it));
+            Extra::ALL.iter().for_each(|it| metrics.count_extra(*it));
+            Basic::ALL.iter().for_each(|it| metrics.add(*it, round));
+            Advanced::ALL.iter().for_each(|it| metrics.sample(*it, round));
+            metrics.acknowledged(ServerId(2), round, round);
+            metrics.latencies.requests[0].add(round, 1);
+            metrics.read_per_namespace.add(b"/a/b", round);
+            metrics.write_per_namespace.add(b"/c", round);
+            metrics.quota_exceeded("a");
+            let before = page(&metrics);
+            metrics.reset();
+            assert_eq!((page(&metrics), metrics.counter(Counter::CommitCount)), (before, 0));
+        }
     }
 
     #[test]

@@ -28,7 +28,7 @@ use super::effects::DiskSettings;
 use super::journal_file::JournalFile;
 use super::write_throttle::JournalActivity;
 use crate::executor::helper::{News, Queue};
-use crate::executor::pinning::pin;
+use crate::executor::pinning::{JOURNAL, pin, take_role};
 use crate::executor::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after all queued batches.
@@ -72,6 +72,7 @@ impl JournalThread {
         let shared = Arc::new(Shared { batches: Queue::default(), results: News::new(executor), activity });
         let thread_shared = shared.clone();
         std::thread::Builder::new().name("journal".into()).spawn(move || {
+            take_role(JOURNAL);
             settings.journal_cpus.iter().for_each(|cpus| pin(None, cpus.as_slice()));
             ask_for_short_slices();
             let mut writer = Writer { settings, open_file: None, packer };

@@ -43,7 +43,7 @@ impl IoBackend {
     /// The engine and host that a server would get. A thread tries it, and ends at once.
     pub fn probe(preference: EnginePreference) -> Result<IoBackend, String> {
         let (sender, receiver) = mpsc::channel();
-        let place = Place { cpu: None, replica: false, shard: None, may_spin: false };
+        let place = Place { cpu: None, replica: false, shard: None };
         let thread = placement::start(&place, move |host| {
             let _ = sender.send(IoBackend::open(preference, host).map(|(_, backend)| backend));
         });

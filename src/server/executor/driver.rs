@@ -22,6 +22,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ringkeeper_http::ListWords;
@@ -142,7 +143,7 @@ pub(crate) struct Driver {
     alarm_at: Option<Instant>,
     /// The poller has reported something for the replica. A turn that only serves reads leaves the replica alone.
     replica_due: bool,
-    spin_micros: u64,
+    spin_micros: Arc<AtomicU64>,
     events: Vec<Ready>,
     arrived: Vec<Arrival>,
     /// Effects that the shard has requested and that are not carried out yet. `replica_out` is the same for the
@@ -207,7 +208,7 @@ impl Driver {
         mut replica: Option<ReplicaSide>,
         wake: Arc<Wake>,
         stop: Arc<Stop>,
-        spin_micros: u64,
+        spin_micros: Arc<AtomicU64>,
         engine: Engine,
     ) -> io::Result<Self> {
         let poller = &engine.poller;
@@ -275,7 +276,7 @@ impl Driver {
             if did_work {
                 last_work_at = now.mono;
             }
-            let may_spin = now.mono.micros_since(last_work_at) < self.spin_micros;
+            let may_spin = now.mono.micros_since(last_work_at) < self.spin_micros.load(Ordering::Relaxed);
             // Measure every turn, except the empty turns of busy-polling.
             if did_work || !may_spin {
                 let end = clock::mono();

@@ -20,7 +20,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn new(place: &Place) -> Meter {
-        let load = ExecutorLoad { name: place.machines(), cpu: place.cpu, ..ExecutorLoad::default() };
+        let load = ExecutorLoad { name: place.machines(), ..ExecutorLoad::default() };
         Meter { published: Arc::new(Mutex::new(load)), work: Work::default(), period_start: None }
     }
 
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn a_period_that_meets_a_reader_gets_longer_and_loses_nothing() {
-        let mut meter = Meter::new(&Place { cpu: Some(3), replica: true, shard: Some(0), may_spin: false });
+        let mut meter = Meter::new(&Place { cpu: Some(3), replica: true, shard: Some(0) });
         let (published, at) = (meter.published(), |ms| Instant(0).plus_ms(ms));
         assert_eq!([5_000, 5_999, 6_000].map(|ms| meter.is_due(at(ms))), [false, false, true]);
         for (end_ms, has_reader) in [(6_000, false), (7_000, true), (8_000, false)] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement};
 use io_uring::{IoUring, Probe, opcode};
 
-use super::pinning::pin;
+use super::pinning::{pin, take_role};
 use crate::disk::journal_thread::ask_for_short_slices;
 
 /// An executor: its CPU, and the state machines that it hosts.
@@ -17,11 +17,13 @@ pub struct Place {
     pub cpu: Option<usize>,
     pub replica: bool,
     pub shard: Option<u16>,
-    /// No other executor is on this CPU. So this executor may busy-poll for the configured time before it sleeps.
-    pub may_spin: bool,
 }
 
 impl Place {
+    pub(crate) fn of(core: &ringkeeper_config::Core) -> Place {
+        Place { cpu: core.cpu, replica: core.replica, shard: core.shard.map(|shard| shard as u16) }
+    }
+
     /// The name in the log and of the thread: `replica+shard0@cpu1`.
     pub fn name(&self) -> String {
         self.cpu.map_or(self.machines(), |cpu| format!("{}@cpu{cpu}", self.machines()))
@@ -48,8 +50,9 @@ const PREEMPT_INTERVAL: Duration = Duration::from_secs(365 * 24 * 3600);
 ///
 /// Errors: the thread could not be started.
 pub(crate) fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'static) -> io::Result<JoinHandle<()>> {
-    let cpu = place.cpu;
+    let (cpu, role) = (place.cpu, place.machines());
     thread::Builder::new().name(place.name()).spawn(move || {
+        take_role(&role);
         cpu.into_iter().for_each(|cpu| pin(None, &[cpu]));
         ask_for_short_slices(); // So a request takes the CPU from a busy neighbour at once.
         match glommio_executor(cpu) {

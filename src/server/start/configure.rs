@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ringkeeper_auth::sasl::Mechanism;
 use ringkeeper_auth::tls;
+use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::{Config, Placement, rewrite};
 use ringkeeper_machines::replica::{self, BootMedia, EmptyDisk, Epochs, Replica, StartTimes};
 use ringkeeper_machines::shard::{self, Pool, Shard};
@@ -17,7 +18,6 @@ use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::{clock, durable, random};
 use ringkeeper_wire::base::{Instant, Now, Zxid};
 
-use super::affinity::Background;
 use super::certificates::Certificates;
 use super::directories::{DataError, DirectoryState};
 use super::ensemble::peer_setup;
@@ -42,8 +42,9 @@ use crate::executor::placement::Place;
 /// placement must fit this machine.
 ///
 /// Errors: [`ServeError`], each saying what to change.
-pub fn run_server(config: &Config, placement: &Placement, source: Source) -> Result<(), ServeError> {
-    let reloader = Reloader::new(source, config, placement.shard_count() as u16)
+pub fn run_server(config: &Config, plan: &ThreadPlan, source: Source) -> Result<(), ServeError> {
+    let placement = &plan.executors;
+    let reloader = Reloader::new(source, config, plan)
         .map_err(|error| ServeError::Start(format!("cannot set up signal handling: {error}")))?;
     require_directories(config)?;
     let directory_state = DirectoryState::in_directories(config).map_err(ServeError::Boot)?;
@@ -70,7 +71,7 @@ fn boot_and_serve(
     directory_state: &DirectoryState,
     audit_log: Option<&Arc<AuditLog>>,
 ) -> Result<(), ServeError> {
-    let (shard_count, background) = (placement.shard_count() as u16, Background::enter(config, placement));
+    let (shard_count, placer) = (placement.shard_count() as u16, reloader.placer.clone());
     let secure = &config.client.secure;
     let clients_keys = secure.is_on().then(|| open_keyring(&secure.tls)).transpose()?;
     let members_keys = config.members_tls().map(open_keyring).transpose()?;
@@ -98,12 +99,13 @@ fn boot_and_serve(
         stop_delay_ms: config.client.stop_delay_ms,
         packs_journal: config.journal.pack_journal,
         history_settings: Some(bounds.clone()),
-        journal_cpus: background.as_ref().map(Background::journal_cpus),
+        journal_cpus: placer.journal_cpus(),
+        spin_micros: placer.spin_micros.clone(),
         host: Some(host),
         trimmer: super::heap::Trimmer::new(),
         machines: machines.clone(),
         list_words: list_words.clone(),
-        ..plain_setup(config, places(placement))
+        ..plain_setup(config, placement.cores.iter().map(Place::of).collect())
     };
     let shard_settings = |shard| shard::Settings {
         failed_logins: failed_logins.clone(),
@@ -123,7 +125,7 @@ fn boot_and_serve(
             }
             watch_certificates(config, clients_keys, members_keys);
             let read = || boot(dirs, directory_state, config, shard_count, shard_settings, now);
-            let mut booted = Background::with_executors_cpus(background.as_ref(), read).map_err(ServeError::Boot)?;
+            let mut booted = placer.with_executors_cpus(read).map_err(ServeError::Boot)?;
             if let Err(error) = history::start(config, &machines, &bounds, &board) {
                 tracing::warn!(code = "RK1302", %error, "cannot start the history thread: a purge may delete history");
                 booted.replica.spare_history(false);
@@ -134,6 +136,13 @@ fn boot_and_serve(
         },
         |replica, shards| {
             machines.connect(replica, shards);
+            // Without the checks, a trial placement would never end. So the admin port offers none then.
+            match placer.start_checks() {
+                Ok(()) => machines.show_threads(placer.clone()),
+                Err(error) => {
+                    tracing::warn!(code = "RK1302", %error, "cannot start the thread that checks CPU affinity")
+                }
+            }
             reloader.start();
         },
         |_, _| audit_log.into_iter().for_each(|audit_log| audit_log.on_started()),
@@ -158,6 +167,7 @@ fn watch_certificates(config: &Config, clients_keys: Option<Arc<Keyring>>, membe
 /// For a standalone server without keys, and without the threads that would outlive it.
 fn plain_setup(config: &Config, places: Vec<Place>) -> Setup {
     Setup {
+        spin_micros: places.iter().map(|_| Arc::default()).collect(),
         places,
         listen: addresses(config),
         keyring: None,
@@ -170,7 +180,6 @@ fn plain_setup(config: &Config, places: Vec<Place>) -> Setup {
         data_log_dir: config.journal.data_log_dir.clone(),
         force_sync: config.journal.force_sync,
         slow_write_ms: config.journal.fsync_warning_threshold_ms,
-        spin_micros: u64::from(config.cores.spin_before_park_us),
         engine: config.cores.engine,
         board: Arc::default(),
         audit_log: None,
@@ -196,7 +205,7 @@ pub(super) fn run_embedded(
     ready: impl FnOnce(ringkeeper_http::CallSender<Replica, replica::Effects>),
 ) -> Result<(), ServeError> {
     let (directory_state, calls) = (DirectoryState::in_directories(config).map_err(ServeError::Boot)?, Cell::new(None));
-    let setup = plain_setup(config, vec![Place { cpu: None, replica: true, shard: Some(0), may_spin: false }]);
+    let setup = plain_setup(config, vec![Place { cpu: None, replica: true, shard: Some(0) }]);
     serve(
         Setup { stopper: Some(StopSignals::from_socket(stopper)), ..setup },
         |dirs, now| {
@@ -228,19 +237,6 @@ fn open_logins(config: &Config) -> Result<Option<Arc<KerberosAcceptor>>, ServeEr
         tracing::info!("{}", guard.line());
     }
     Ok(kerberos)
-}
-
-fn places(placement: &Placement) -> Vec<Place> {
-    placement
-        .cores
-        .iter()
-        .map(|core| Place {
-            cpu: core.cpu,
-            replica: core.replica,
-            shard: core.shard.map(|shard| shard as u16),
-            may_spin: core.may_spin,
-        })
-        .collect()
 }
 
 /// The metrics that only the driver knows. `keyrings`: for clients, and for members.

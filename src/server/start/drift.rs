@@ -29,7 +29,11 @@ pub(super) struct Drift {
 impl Drift {
     /// One sentence for each kind of difference, or `None` if nothing has changed since the last call. The sentences
     /// name files and keys but no value, because a value may be a secret.
-    pub(super) fn check(&mut self, request: &Request, running: &Config) -> Option<Vec<String>> {
+    pub(super) fn check(
+        &mut self,
+        request: &Request,
+        reloaded: impl FnOnce(&Config) -> Result<Reloaded, String>,
+    ) -> Option<Vec<String>> {
         let is_unchanged = |(path, hash): &(PathBuf, Option<u64>)| hash_of(&read(path)) == *hash;
         let is_current = self.files.as_ref().is_some_and(|files| files.iter().all(is_unchanged));
         // A configuration that came through a pipe cannot be read again.
@@ -41,7 +45,7 @@ impl Drift {
         let loaded = assemble(request, &machine).and_then(|new| new.startable().map(|()| new));
         self.files = Some(machine.files.into_inner());
         self.retry_at = loaded.is_err().then(|| Instant::now() + RETRY_AFTER);
-        Some(match loaded.map(|new| running.reloaded(&new)) {
+        Some(match loaded.map(|new| reloaded(&new)) {
             Err(error) => {
                 let place = error.place.map_or("the configuration".to_owned(), |place| place.to_string());
                 let cause = match error.unreadable_file {

@@ -10,7 +10,7 @@
 //! | `test_server.rs` | a server inside the process of a user's tests |
 //! | `drift.rs` | notices files that differ from the configuration in force |
 //! | `session_secret.rs` | the generated secret behind the session passwords |
-//! | `affinity.rs` | the CPUs of background threads |
+//! | `affinity.rs`, `cpu_use.rs` | the CPUs of the threads, and moves between them; the CPUs that other programs use |
 //! | `certificates.rs` | trial handshakes with the other members, and the earliest expiry |
 //! | `http.rs` | the ports of the control thread |
 //! | `history.rs` | the thread that looks after the history |
@@ -22,6 +22,7 @@
 mod affinity;
 mod certificates;
 pub(crate) mod configure;
+mod cpu_use;
 pub(crate) mod descriptors;
 pub(crate) mod directories;
 mod drift;

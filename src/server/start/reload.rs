@@ -5,10 +5,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request, access};
 use ringkeeper_console::Effective;
 use ringkeeper_http::{HistoryBounds, Machines, Unanswered};
 
+use super::affinity::Placer;
 use super::configure::access_files;
 use super::drift::Drift;
 use super::host::Board;
@@ -33,6 +35,7 @@ pub(crate) struct Reloader {
     source: Source,
     running: Config,
     shard_count: u16,
+    pub(super) placer: Arc<Placer>,
     /// Runs calls on the replica and the shards.
     pub machines: Machines,
     pub admission: Arc<ConnectionLimits>,
@@ -45,12 +48,13 @@ pub(crate) struct Reloader {
 
 impl Reloader {
     /// Blocks SIGHUP, so it must be called before any other thread exists.
-    pub(crate) fn new(source: Source, config: &Config, shard_count: u16) -> io::Result<Reloader> {
+    pub(crate) fn new(source: Source, config: &Config, plan: &ThreadPlan) -> io::Result<Reloader> {
         Ok(Reloader {
             reload_signal: ReloadSignal::take()?,
             source,
             running: config.clone(),
-            shard_count,
+            shard_count: plan.executors.shard_count() as u16,
+            placer: Placer::new(config, plan),
             machines: Machines::default(),
             admission: Arc::new(ConnectionLimits::new(config)),
             effective: Arc::new(config.effective.clone().into()),
@@ -71,7 +75,9 @@ impl Reloader {
                         runtime.block_on(self.reload());
                         drift = Drift::default();
                     }
-                    of_settings = drift.check(&self.source.request, &self.running).unwrap_or(of_settings);
+                    of_settings = drift
+                        .check(&self.source.request, |new| Ok(self.placer.reloaded(&self.running, new)?.0))
+                        .unwrap_or(of_settings);
                     let earlier = std::mem::replace(&mut of_kerberos, kerberos_files::differences(&self.running));
                     for difference in of_kerberos.iter().filter(|it| !earlier.contains(it)) {
                         tracing::warn!(code = "RK6022", "{difference}");
@@ -87,7 +93,7 @@ impl Reloader {
 
     async fn reload(&mut self) {
         // Of the changed settings, `taken` apply now, and `waiting` need a restart.
-        let Reloaded { config, taken, waiting } = match self.read() {
+        let (Reloaded { config, taken, waiting }, plan) = match self.read() {
             Ok(reloaded) => reloaded,
             Err(why) => return tracing::error!(code = "RK6020", "SIGHUP: all settings stay as they are: {why}"),
         };
@@ -95,6 +101,7 @@ impl Reloader {
         while let Err(why) = self.apply(&config).await {
             tracing::warn!(code = "RK6020", "SIGHUP: {why}; trying again");
         }
+        plan.into_iter().for_each(|plan| self.placer.apply_reload(&config, plan));
         if !waiting.is_empty() {
             tracing::warn!(code = "RK6021", "SIGHUP: these need a restart: {}", waiting.join(", "));
         }
@@ -103,9 +110,9 @@ impl Reloader {
         self.running = config;
     }
 
-    fn read(&self) -> Result<Reloaded, String> {
+    fn read(&self) -> Result<(Reloaded, Option<ThreadPlan>), String> {
         let new = Config::load(&self.source.request).map_err(|error| error.to_string())?;
-        let reloaded = self.running.reloaded(&new)?;
+        let reloaded = self.placer.reloaded(&self.running, &new)?;
         let is_known = |text: &str| self.running.warnings.iter().any(|notice| notice.text == text);
         for notice in new.warnings.iter().filter(|it| it.level == NoticeLevel::Warning && !is_known(&it.text)) {
             tracing::warn!(code = "RK6021", "SIGHUP: {notice}");

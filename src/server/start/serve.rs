@@ -3,6 +3,7 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -69,8 +70,8 @@ pub(super) struct Setup {
     pub force_sync: bool,
     /// `fsync.warningthresholdms`.
     pub slow_write_ms: u64,
-    /// How long an executor that has its CPU to itself looks for news before it sleeps.
-    pub spin_micros: u64,
+    /// For each executor, how long it looks for news before it sleeps.
+    pub spin_micros: Vec<Arc<AtomicU64>>,
     pub engine: EnginePreference,
     /// Passes facts about the host to the replica.
     pub board: Arc<Board>,
@@ -532,14 +533,14 @@ struct Assignment {
     shard: Option<ShardSide>,
     replica: Option<ReplicaSide>,
     wake: Arc<Wake>,
-    spin_micros: u64,
+    spin_micros: Arc<AtomicU64>,
     engine: EnginePreference,
     meter: Meter,
 }
 
 impl Assignment {
-    fn empty(place: Place, wake: Arc<Wake>, setup: &Setup) -> Assignment {
-        let spin_micros = if place.may_spin { setup.spin_micros } else { 0 };
+    fn empty(index: usize, wake: Arc<Wake>, setup: &Setup) -> Assignment {
+        let (place, spin_micros) = (setup.places[index], setup.spin_micros[index].clone());
         Assignment {
             place,
             shard: None,
@@ -575,7 +576,7 @@ impl Plan {
         let loads: Vec<Arc<Load>> = shard_at.iter().map(|_| Arc::new(Load::new(descriptors, shard_at.len()))).collect();
 
         let mut assignments: Vec<Assignment> =
-            places.iter().zip(&wakes).map(|(place, wake)| Assignment::empty(*place, wake.clone(), setup)).collect();
+            wakes.iter().enumerate().map(|(index, wake)| Assignment::empty(index, wake.clone(), setup)).collect();
         let (mut from_shards, mut to_shards) = (Vec::new(), Vec::new());
         let mut routes = Vec::new();
         for (shard, machine) in booted.shards.into_iter().enumerate() {

@@ -492,6 +492,15 @@ impl Namespaces {
         self.entries[self.last].1.add(value);
     }
 
+    fn merge(&mut self, other: &Namespaces) {
+        for (name, summary) in &other.entries {
+            match self.entries.binary_search_by(|(known, _)| known.cmp(name)) {
+                Ok(at) => self.entries[at].1.merge(summary),
+                Err(at) => self.entries.insert(at, (name.clone(), *summary)),
+            }
+        }
+    }
+
     /// Keeps the namespaces and resets their summaries.
     fn zeroed(mut self) -> Namespaces {
         self.entries.iter_mut().for_each(|(_, summary)| *summary = Summary::default());
@@ -523,8 +532,8 @@ pub struct Metrics {
     basic_spreads: Box<[Spread; Basic::COUNT]>,
     advanced: Vec<Sampled>,
     pub followers: BTreeMap<ServerId, Follower>,
-    /// How often all of this was cleared.
-    pub resets: u64,
+    /// The sum of all that `srst` has cleared. Prometheus still counts it.
+    pub cleared: Option<std::sync::Arc<Metrics>>,
     pub read_per_namespace: Namespaces,
     pub write_per_namespace: Namespaces,
     /// Samples of the paths that were read.
@@ -546,7 +555,7 @@ impl Default for Metrics {
             basic: [Summary::default(); Basic::COUNT],
             basic_spreads: Box::new(std::array::from_fn(|_| Spread::default())),
             followers: BTreeMap::new(),
-            resets: 0,
+            cleared: None,
             advanced: vec![Sampled::default(); Advanced::COUNT],
             read_per_namespace: Namespaces::default(),
             write_per_namespace: Namespaces::default(),
@@ -652,14 +661,35 @@ impl Metrics {
         &self.advanced[advanced as usize]
     }
 
-    /// Resets all metrics, for `srst` (parity FL-27).
+    /// Resets what `mntr` shows, for `srst` (parity FL-27).
     pub fn reset(&mut self) {
-        let was = std::mem::take(self);
-        self.resets = was.resets + 1;
+        let mut was = std::mem::take(self);
+        let mut cleared = was.cleared.take().map(std::sync::Arc::unwrap_or_clone).unwrap_or_default();
+        cleared.merge(&was);
+        (self.cleared, self.followers, self.latencies) = (Some(cleared.into()), was.followers, was.latencies);
         // Known namespaces stay with a value of 0, as in Apache, so that dashboards keep finding them.
         self.read_per_namespace = was.read_per_namespace.zeroed();
         self.write_per_namespace = was.write_per_namespace.zeroed();
         self.quota_exceeded = was.quota_exceeded.into_keys().map(|key| (key, 0)).collect();
+    }
+
+    /// Adds the counters, summaries and histograms of `other`, but not its samples.
+    fn merge(&mut self, other: &Metrics) {
+        let counts = self.counters.iter_mut().chain(&mut self.limits).chain(&mut self.extras);
+        for (count, more) in counts.zip(other.counters.iter().chain(&other.limits).chain(&other.extras)) {
+            *count = count.saturating_add(*more);
+        }
+        self.basic.iter_mut().zip(&other.basic).for_each(|(summary, more)| summary.merge(more));
+        self.basic_spreads.iter_mut().zip(&*other.basic_spreads).for_each(|(spread, more)| spread.merge(more));
+        for (sampled, more) in self.advanced.iter_mut().zip(&other.advanced) {
+            sampled.summary.merge(&more.summary);
+            sampled.spread.merge(&more.spread);
+        }
+        self.read_per_namespace.merge(&other.read_per_namespace);
+        self.write_per_namespace.merge(&other.write_per_namespace);
+        for (namespace, count) in &other.quota_exceeded {
+            *self.quota_exceeded.entry(namespace.clone()).or_default() += count;
+        }
     }
 }
 

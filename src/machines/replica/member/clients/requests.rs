@@ -359,7 +359,9 @@ impl Requests {
         let mut to_resubmit = BTreeMap::<_, usize>::new();
         for Entry { state, request, .. } in std::mem::take(self).entries {
             let is_truncated = matches!(state, State::Proposed(zxid) | State::Overtaken(zxid) if zxid > to);
-            if is_truncated && let (Request::Write(it, _) | Request::Sync(it), State::Proposed(zxid)) = (&request, state) {
+            if is_truncated
+                && let (Request::Write(it, _) | Request::Sync(it), State::Proposed(zxid)) = (&request, state)
+            {
                 *to_resubmit.entry((zxid, it.origin)).or_default() += 1;
             }
             self.push(request, if is_truncated { State::Sent } else { state });
