@@ -5,18 +5,19 @@ use ringkeeper_wire::base::duration::flag as parse_duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringkeeper_client::{Login, Stores};
-use ringkeeper_remote::LoginArgs;
+use ringkeeper_client::{Login, Options, Stores};
+use ringkeeper_remote::{ConnectArgs, LoginArgs};
 use ringkeeper_wire::base::saved;
 
 use super::applications::ApplicationArgs;
-use super::compare::CompareArgs;
+use super::compare::{AskPlacement, CompareArgs};
 use super::mix::spec::{RunDefaults, Spec};
 use super::mix::{clickhouse, keeper_bench};
 use super::system;
 
 /// A sweep has many steps and gives no verdict, so each step gets few rounds.
 const SWEEP_ROUNDS: &str = "3";
+const RARE: &str = "Rarely used";
 
 /// The requests that the server gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -114,13 +115,13 @@ Examples, for a server on this machine with default settings:
   ringkeeper bench --rate 20000 --beside big-list      # tail latency with an interfering load
   RINGKEEPER_PASSWORD=secret ringkeeper bench --user bench      # each session logs in
 
-To compare servers or runs, use --against, --save and --baseline. To draw latency against load, use --sweep and --plot.
+To compare servers or runs, use --against, --save, --baseline and --compare. To draw latency against load, use --sweep and --plot.
 `ringkeeper help bench` has examples, and explains the verdict.
 
 By default a server accepts 60 connections per address, so a run without --connections falls back to 50. More connections,
 and --beside connect-storm, need maxClientCnxns=0. For TLS, pass --trust-store and --key-store.
 
-A run creates its own znode /bench-* and deletes it at the end. The exit code is 1 if any request failed, was answered
+A run creates its own znode /bench-* and deletes it at the end, also after Ctrl-C. The exit code is 1 if any request failed, was answered
 out of order or not at all, or if any connection was lost.
 
 The clickhouse-* workloads follow ClickHouse's tests/stress/keeper: values of 0 to 162 bytes, 640 connections.
@@ -140,7 +141,11 @@ Connections are spread over all servers. Setup and --measure load-znodes use the
 CPU seconds are per million operations and cover all threads of the --server-pid processes. They exclude interrupts
 and kernel threads.")]
 pub struct BenchCommand {
-    /// Servers as host:port[,host:port...]; connections are spread over them [default: 127.0.0.1:2181]
+    // First, because the other fields take their values out of the matches.
+    #[command(flatten)]
+    pub(crate) given: GivenFlags,
+    /// Client addresses of the servers, separated by commas; an optional /PATH at the end is the chroot. Connections are
+    /// spread over the servers [default: RINGKEEPER_SERVER, or 127.0.0.1:2181]
     #[arg(long, short = 's', value_name = "HOST:PORT")]
     pub(crate) server: Option<String>,
     /// Number of connections, each with its own session [default: 128, or 50 if the server accepts fewer]
@@ -149,7 +154,8 @@ pub struct BenchCommand {
     /// Requests in flight per connection [default: 1]
     #[arg(long, short = 'k', value_name = "K")]
     pub(crate) outstanding: Option<usize>,
-    /// How long to measure, after the warm-up [default: 10s, or 1s for each round of a comparison or sweep]
+    /// How long to measure, after the warm-up [default: 10s; a round of a comparison or sweep takes 1s, or ten times
+    /// as long as the slowest kind of request]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     pub(crate) duration: Option<Duration>,
     /// How long to run before measuring [default: 2s; in a comparison or sweep, until the speed is steady]
@@ -165,43 +171,43 @@ pub struct BenchCommand {
     #[arg(long, value_enum, default_value_t = Workload::Mixed)]
     pub(crate) workload: Workload,
     /// Take the znodes and requests from this keeper-bench configuration instead of a --workload
-    #[arg(long, conflicts_with_all = ["workload", "measure"], value_name = "FILE.yaml")]
+    #[arg(long, conflicts_with_all = ["workload", "measure"], value_name = "FILE.yaml", help_heading = RARE)]
     pub(crate) keeper_bench: Option<PathBuf>,
     /// Run this interfering load during the measurement
-    #[arg(long, value_enum, conflicts_with = "measure", value_name = "WHAT")]
+    #[arg(long, value_enum, conflicts_with = "measure", value_name = "WHAT", help_heading = RARE)]
     pub(crate) beside: Option<Beside>,
     /// Reads per write in a mixed load
     #[arg(long, default_value_t = 10.0, value_name = "RATIO")]
     pub(crate) read_ratio: f64,
     /// Number of children of each key, for --workload list
-    #[arg(long, default_value_t = 10, value_name = "N")]
+    #[arg(long, default_value_t = 10, value_name = "N", help_heading = RARE)]
     pub(crate) children: usize,
     /// Open loop: total requests per second, whether or not the server keeps up
     #[arg(long, value_name = "PER_SECOND")]
     pub(crate) rate: Option<f64>,
     /// Load threads; one is enough for some millions of operations per second
-    #[arg(long, default_value_t = 1, value_name = "N")]
+    #[arg(long, default_value_t = 1, value_name = "N", help_heading = RARE)]
     pub(crate) threads: usize,
     /// CPUs to pin the load threads to, like 1 or 2-5; --measure uses the first
     #[arg(long, value_name = "CPUS")]
     pub(crate) cpu: Option<String>,
     /// Process id of the server, or of several, to report their CPU time and memory together
-    #[arg(long, value_delimiter = ',', value_name = "PID[,PID...]")]
+    #[arg(long, value_delimiter = ',', value_name = "PID[,PID...]", help_heading = RARE)]
     pub(crate) server_pid: Vec<u32>,
     /// Session timeout to ask for [default: 30s]
-    #[arg(long, value_parser = parse_duration, value_name = "TIME")]
+    #[arg(long, value_parser = parse_duration, value_name = "TIME", help_heading = RARE)]
     pub(crate) session_timeout: Option<Duration>,
     /// Run this measurement instead of a workload
-    #[arg(long, value_enum, value_name = "WHAT")]
+    #[arg(long, value_enum, value_name = "WHAT", help_heading = RARE)]
     pub(crate) measure: Option<Measure>,
     /// Number of znodes to create for --measure load-znodes, or of watches to set for --measure watches
-    #[arg(long, default_value_t = 1_000_000, value_name = "N")]
+    #[arg(long, default_value_t = 1_000_000, value_name = "N", help_heading = RARE)]
     pub(crate) count: u64,
     /// Number of rounds of a comparison, or of --measure watchers; --sweep has 3 for each step unless this is given
     #[arg(long, default_value_t = 21, default_value_if("sweep", "true", SWEEP_ROUNDS), value_name = "N")]
     pub(crate) rounds: usize,
     /// CPU of the built-in server, for `--measure generator`
-    #[arg(long, default_value_t = 0, value_name = "CPU")]
+    #[arg(long, default_value_t = 0, value_name = "CPU", help_heading = RARE)]
     pub(crate) mirror_cpu: usize,
     /// Parent znode for the run [default: a new /bench-* znode]
     #[arg(long, value_name = "PATH")]
@@ -229,6 +235,46 @@ pub(crate) struct Run {
     pub args: BenchCommand,
     pub login: Option<Login>,
     pub mix: Option<Spec>,
+    /// Each round draws other random requests.
+    pub round: u64,
+}
+
+impl Run {
+    pub(crate) fn client_options(&self) -> Result<Options, String> {
+        let options = Options::new(self.server()).map_err(|why| format!("--server: {why}"))?;
+        Ok(Options { tls: self.stores.client.clone(), login: self.login.clone(), ..options })
+    }
+}
+
+/// The flags that the command line has, whatever their values. It adds no flag of its own.
+#[derive(Clone, Debug)]
+pub(crate) struct GivenFlags(Vec<String>);
+
+impl GivenFlags {
+    pub(crate) fn has(&self, flag: &str) -> bool {
+        self.0.contains(&flag.replace('-', "_"))
+    }
+}
+
+impl clap::FromArgMatches for GivenFlags {
+    fn from_arg_matches(matches: &clap::ArgMatches) -> Result<GivenFlags, clap::Error> {
+        let is_given = |id: &String| matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
+        Ok(GivenFlags(matches.ids().map(ToString::to_string).filter(is_given).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+        GivenFlags::from_arg_matches(matches).map(|given| *self = given)
+    }
+}
+
+impl clap::Args for GivenFlags {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        command
+    }
 }
 
 impl std::ops::Deref for Run {
@@ -245,17 +291,17 @@ pub(crate) struct RequestArgs {
     #[arg(long)]
     pub zipfian: bool,
     /// Before the load, create the keys in multi requests of N keys each
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N")]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N", help_heading = RARE)]
     pub keys_per_multi: Option<u16>,
     /// Reuse the keys that an earlier run with --keep has left below --root
-    #[arg(long, requires = "root", conflicts_with = "keys_per_multi")]
+    #[arg(long, requires = "root", conflicts_with = "keys_per_multi", help_heading = RARE)]
     pub prepared: bool,
     /// Each connection of the load asks for linearizable reads
     #[arg(long, conflicts_with = "measure")]
     pub linearizable: bool,
     /// Send this operation instead of the workload's request. A listing needs --workload list; any other operation
     /// needs --workload write or mixed
-    #[arg(long, value_enum, value_name = "OPERATION")]
+    #[arg(long, value_enum, value_name = "OPERATION", help_heading = RARE)]
     pub extension: Option<Extension>,
 }
 
@@ -316,8 +362,8 @@ pub(crate) struct Output {
 
 impl BenchCommand {
     /// Fixes the names of the benchmark's parent znodes, and returns the (servers, path) of each.
-    pub fn name_roots(&mut self) -> Vec<(String, String)> {
-        let mut roots = vec![(self.server().to_owned(), self.root())];
+    pub(crate) fn name_roots(&mut self) -> Vec<(String, String)> {
+        let mut roots = vec![(self.server().to_owned(), self.root_in_chroot())];
         if let Some(servers) = &self.compare.against {
             // With different names, `--server` and `--against` may be members of the same ensemble.
             let root = self.root.clone().unwrap_or_else(|| format!("{}b", roots[0].1));
@@ -334,7 +380,28 @@ impl BenchCommand {
     }
 
     pub(crate) fn server(&self) -> &str {
-        self.server.as_deref().unwrap_or("127.0.0.1:2181")
+        self.server.as_deref().unwrap_or(ConnectArgs::DEFAULT_SERVER)
+    }
+
+    /// Takes the servers from the variable, if neither the command line nor a file has named any. Fails if the user may
+    /// mean other servers than the default. `saved` has the servers of `--baseline`.
+    pub(crate) fn choose_servers(&mut self, saved: Option<&str>) -> Result<(), String> {
+        let variable = |name| std::env::var(name).ok().filter(|it| !it.is_empty());
+        self.server = self.server.take().or_else(|| variable("RINGKEEPER_SERVER"));
+        if self.server.is_some() || self.measure == Some(Measure::Generator) {
+            return Ok(());
+        }
+        if variable("RINGKEEPER_PROFILE").is_some() && !self.given.has("profile") {
+            return Err("bench does not follow RINGKEEPER_PROFILE; name the servers with --profile or --server".into());
+        }
+        match saved.filter(|servers| *servers != self.server()) {
+            Some(servers) => Err(format!("the baseline was measured on {servers:?}; name the servers with --server")),
+            None => Ok(()),
+        }
+    }
+
+    pub fn ask_placement_with(&mut self, ask: AskPlacement) {
+        self.compare.ask_placement = Some(ask);
     }
 
     pub(crate) fn connections(&self) -> usize {
@@ -364,6 +431,11 @@ impl BenchCommand {
         let name = file.display();
         let text = saved::text(&std::fs::read(file).map_err(|e| format!("cannot read {name}: {e}"))?);
         keeper_bench::parse(&text).map(Some).map_err(|e| format!("{name}: {e}"))
+    }
+
+    /// Whether the load is `--workload mixed`, with any reads.
+    pub(crate) fn is_mixed(&self) -> bool {
+        !self.is_mix() && self.workload == Workload::Mixed && self.read_ratio > 0.0
     }
 
     pub(crate) fn is_mix(&self) -> bool {
@@ -399,6 +471,10 @@ impl BenchCommand {
 
     /// The znode below which the benchmark works.
     pub(crate) fn root(&self) -> String {
+        Options::new(self.server()).map(|it| it.chroot).unwrap_or_default() + &self.root_in_chroot()
+    }
+
+    fn root_in_chroot(&self) -> String {
         self.root.clone().unwrap_or_else(|| {
             let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
             format!("/bench-{:x}-{:x}", std::process::id(), since.as_millis())

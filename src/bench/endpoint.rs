@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringkeeper_auth::tls::{Client, Session};
-use ringkeeper_client::{Cause, Login, Stream};
+use ringkeeper_client::{Cause, Login, Options, Stream};
+use ringkeeper_wire::base::PeerAddress;
 use socket2::{Domain, Socket, Type};
 
 use super::Run;
@@ -25,16 +26,22 @@ pub(crate) struct Endpoint {
     pub login: Option<Login>,
 }
 
-/// Resolves `host:port[,host:port...]`.
 pub(crate) fn resolve(args: &Run) -> Result<Vec<Endpoint>, String> {
-    let one = |server: &str| {
-        let mut found =
-            server.to_socket_addrs().map_err(|e| format!("--server `{server}`: {e} (expected host:port)"))?;
-        let address = found.next().ok_or(format!("--server `{server}`: no address"))?;
-        let host = server.rsplit_once(':').map_or(server, |(host, _)| host).to_owned();
-        Ok(Endpoint { address, host, tls: args.stores.client.clone(), login: args.login.clone() })
+    let Options { servers, tls, login, .. } = args.client_options()?;
+    resolve_all(&servers, tls.as_ref(), login.as_ref()).map_err(|why| format!("--server {why}"))
+}
+
+pub(crate) fn resolve_all(
+    servers: &[PeerAddress],
+    tls: Option<&Client>,
+    login: Option<&Login>,
+) -> Result<Vec<Endpoint>, String> {
+    let one = |server: &PeerAddress| {
+        let mut found = (&*server.host, server.port).to_socket_addrs().map_err(|e| format!("`{server}`: {e}"))?;
+        let address = found.next().ok_or(format!("`{server}`: no address"))?;
+        Ok(Endpoint { address, host: server.host.clone(), tls: tls.cloned(), login: login.cloned() })
     };
-    args.server().split(',').map(one).collect()
+    servers.iter().map(one).collect()
 }
 
 /// Why a session was not opened.

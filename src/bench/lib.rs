@@ -15,6 +15,9 @@
 //! session     blocking housekeeping: prepare, clean up, open many sessions
 //! conn        one connection under load
 //! load        the load threads, in a closed or an open loop
+//! pauses      when the generator of an open loop did not run
+//! interrupt   Ctrl-C
+//! probe       a light client for `tune --search`
 //! tally       histograms and counts
 //! beside      a second load that interferes with the measured load
 //! measure     one-shot measurements: idle sessions, watchers, a million znodes, first read
@@ -46,11 +49,14 @@ pub mod compare;
 mod conn;
 mod endpoint;
 mod handshakes;
+pub mod interrupt;
 mod load;
 mod measure;
 mod mirror;
 mod mix;
+mod pauses;
 mod plan;
+pub mod probe;
 mod report;
 mod session;
 mod system;
@@ -75,7 +81,12 @@ const CLOSE_DELAY: std::time::Duration = std::time::Duration::from_millis(300);
 
 /// Runs what the arguments ask for and prints its result.
 /// The error is a message for the user. Any wrong reply from the server fails the benchmark run.
-pub fn run_command(mut args: BenchCommand) -> Result<(), String> {
+/// `on_roots` gets the servers and the parent znode of each side, before any znode is created.
+pub fn run_command(mut args: BenchCommand, on_roots: impl FnOnce(Vec<(String, String)>)) -> Result<(), String> {
+    if let Some(files) = args.compare.compare.as_array() {
+        return compare::saved_runs(&args, files);
+    }
+    let baseline = compare::take_baseline(&mut args)?;
     // If the user has not given `--connections`, the benchmark run may fall back to fewer than the default.
     let may_use_fewer = args.connections.is_none();
     args.connections = args.connections.or(args.application.connections());
@@ -89,8 +100,10 @@ pub fn run_command(mut args: BenchCommand) -> Result<(), String> {
             (args.warmup, args.duration) = times;
         }
     }
+    args.choose_servers(baseline.as_ref().map(|it| &*it.server))?;
     args.stores.open()?;
     args.check()?;
+    on_roots(args.name_roots());
     // The 64 extra file descriptors are for the setup session, epoll and the standard streams.
     let beside = if args.beside.is_some() { beside::CONNECTIONS_MAX } else { 0 };
     system::raise_file_limit((args.connections() + beside) as u64 + 64)?;
@@ -100,9 +113,9 @@ pub fn run_command(mut args: BenchCommand) -> Result<(), String> {
         // The one-shot measurements run on this thread; load has threads of its own.
         system::pin_to(*cpu)?;
     }
-    let mut args = Run { login: args.login_args.read()?, args, mix };
+    let mut args = Run { login: args.login_args.read()?, args, mix, round: 0 };
     match args.measure {
-        None if args.compare.uses_rounds() => compare::run(args, may_use_fewer),
+        None if args.compare.uses_rounds() => compare::run(args, baseline, may_use_fewer),
         None => {
             if may_use_fewer {
                 fit_connections(std::slice::from_mut(&mut args))?;

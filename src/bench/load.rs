@@ -17,9 +17,10 @@ use std::time::{Duration, Instant};
 
 use super::beside::{Disturbance, DisturbanceReport};
 use super::conn::{Conn, READ_BYTES_MIN};
+use super::pauses::Pauses;
 use super::plan::Plan;
 use super::tally::{Counted, Tally};
-use super::{Run, endpoint, session, system};
+use super::{Run, endpoint, interrupt, session, system};
 use mio::{Events, Poll, Token};
 use ringkeeper_wire::base::SplitMix64;
 
@@ -29,6 +30,8 @@ const REPLY_TIMEOUT_NS: u64 = 30_000_000_000;
 const DRAIN_TIMEOUT_NS: u64 = 30_000_000_000;
 /// The interval for pinging idle connections and checking `REPLY_TIMEOUT_NS`.
 const KEEP_ALIVE_INTERVAL_NS: u64 = 500_000_000;
+/// If a pass of the loop takes this much longer than its sleep allowed, the generator has paused.
+const PASS_NS_MAX: u64 = 2_000_000;
 
 /// The settings and shared state of a load thread.
 struct Task {
@@ -117,7 +120,7 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
             first_due: interval_ns.unwrap_or(0.0) * number as f64 / args.threads as f64,
             cpu: (!cpus.is_empty()).then(|| cpus[number % cpus.len()]),
             shares_cpu_with_beside: disturbance.is_some(),
-            seed: number as u64 + 1,
+            seed: (args.round << 32) + number as u64 + 1,
             answered: answered.clone(),
             stop: stop.clone(),
             cpu_time: Arc::default(),
@@ -144,7 +147,10 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
     }
     let beside = beside.map(|done| done.map_err(|_| "the thread of --beside panicked")?).transpose()?;
     let (first, last) = samples?;
-    let seconds = args.duration().as_secs_f64();
+    let seconds = total.period_seconds();
+    if seconds == 0.0 {
+        return Err(interrupt::INTERRUPTED.into());
+    }
     let span = (last.at - first.at).as_secs_f64();
     let server = first.server.zip(last.server).map(|(a, b)| ((b.0 - a.0) / span, b.1));
     Ok(Outcome {
@@ -234,14 +240,15 @@ fn run_load_thread(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Resu
     let (mut last_answer, mut next_housekeeping) = (clock(), 0);
     loop {
         let mut now = clock();
-        if now >= task.period_end_ns || task.stop.load(Ordering::Relaxed) {
-            break;
-        }
         if let Some(open_loop) = &mut open_loop {
             open_loop.issue_due(now, &mut conns, task, &mut rng, poll.registry(), tally)?;
         }
+        if now >= task.period_end_ns || task.stop.load(Ordering::Relaxed) || interrupt::is_requested() {
+            tally.end_early(now);
+            break;
+        }
         let timeout =
-            open_loop.as_ref().map_or(Duration::from_millis(100), |open_loop| open_loop.poll_timeout(clock()));
+            open_loop.as_mut().map_or(Duration::from_millis(100), |open_loop| open_loop.poll_timeout(clock()));
         // This thread is about to spin, so let the thread of `--beside` run.
         if task.shares_cpu_with_beside && timeout.is_zero() {
             std::thread::yield_now();
@@ -279,8 +286,8 @@ fn run_load_thread(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Resu
             keep_alive(&mut conns, &poll, now, last_answer)?;
         }
     }
-    if let Some(open_loop) = &open_loop {
-        open_loop.count_unsent(task, tally);
+    if let Some(open_loop) = &mut open_loop {
+        open_loop.count_unsent(task, clock().min(task.period_end_ns), tally);
     }
     drain(conns, poll, events, inbuf, task, tally)
 }
@@ -344,6 +351,9 @@ struct OpenLoop {
     next_due: f64,
     /// Whether the last `issue_due` used up the slots. Later requests then wait for the server, not for the generator.
     was_full: bool,
+    /// When the next call of `issue_due` is expected at the latest.
+    expected_at: u64,
+    pauses: Pauses,
     /// The free request slots, oldest first. Each entry is the index of a connection that can send one more request.
     free_slots: VecDeque<u32>,
     /// The connections with bytes to flush. `is_dirty` marks the same connections by index.
@@ -359,6 +369,8 @@ impl OpenLoop {
             interval_ns,
             next_due: task.first_due,
             was_full: false,
+            expected_at: 0,
+            pauses: Pauses::default(),
             free_slots,
             dirty,
             is_dirty: vec![false; conns],
@@ -375,12 +387,15 @@ impl OpenLoop {
         registry: &mio::Registry,
         tally: &mut Tally,
     ) -> Result<(), String> {
-        while self.next_due <= now as f64 {
+        if !self.was_full {
+            self.pauses.add(self.next_due as u64, now);
+        } else if now > self.expected_at + PASS_NS_MAX {
+            self.pauses.add(self.expected_at, now);
+        }
+        while self.next_due <= now.min(task.period_end_ns - 1) as f64 {
             let Some(number) = self.free_slots.pop_front() else { break };
             conns[number as usize].issue(&task.plan, rng, self.next_due as u64);
-            if !self.was_full {
-                tally.delayed(self.next_due as u64, now.saturating_sub(self.next_due as u64));
-            }
+            tally.delayed(self.next_due as u64, self.pauses.since(self.next_due as u64));
             self.next_due += self.interval_ns;
             if !std::mem::replace(&mut self.is_dirty[number as usize], true) {
                 self.dirty.push(number);
@@ -402,21 +417,21 @@ impl OpenLoop {
     }
 
     /// How long epoll may sleep. Its resolution is a millisecond, so the thread spins for the remainder.
-    fn poll_timeout(&self, now: u64) -> Duration {
-        // Without a free slot nothing can be sent before a reply arrives, and that reply wakes epoll.
-        if self.free_slots.is_empty() {
-            return Duration::from_millis(100);
-        }
-        let ahead = (self.next_due - now as f64).max(0.0) as u64;
-        Duration::from_millis((ahead / 1_000_000).min(100))
+    fn poll_timeout(&mut self, now: u64) -> Duration {
+        // Without a free slot nothing can be sent before a reply arrives. The short sleep lets a pause show.
+        let ahead = if self.free_slots.is_empty() { PASS_NS_MAX } else { (self.next_due - now as f64).max(0.0) as u64 };
+        let timeout = Duration::from_millis((ahead / 1_000_000).min(100));
+        self.expected_at = now + timeout.as_nanos() as u64;
+        timeout
     }
 
-    /// Requests due before the end of the period that never found a free connection.
-    fn count_unsent(&self, task: &Task, tally: &mut Tally) {
-        let mut due = self.next_due;
-        while due < task.period_end_ns as f64 {
-            tally.never_sent(task.plan.predominant_kind(), due as u64);
-            due += self.interval_ns;
+    /// Counts the requests that were due before `end`, and never found a free connection.
+    fn count_unsent(&mut self, task: &Task, end: u64, tally: &mut Tally) {
+        while self.next_due < end as f64 {
+            let due = self.next_due as u64;
+            tally.delayed(due, self.pauses.since(due));
+            tally.never_sent(task.plan.predominant_kind(), due);
+            self.next_due += self.interval_ns;
         }
     }
 }

@@ -10,12 +10,16 @@ use serde_json::json;
 use super::endpoint::{self, Endpoint};
 use super::plan::{self, Plan};
 use super::session::{self, Opened, Session};
-use super::{Run, Workload, report, system, wire};
+use super::{Run, Workload, interrupt, report, system, wire};
 
 /// Creates the benchmark run's root znode, and returns the session for further setup.
 pub(crate) fn create_root(args: &Run, root: &str) -> Result<Session, String> {
     let mut session = Session::open(&endpoint::resolve(args)?, 30_000)?;
-    create_all(&mut session, 1, |_| root.to_string(), b"").map(|()| session)
+    // An interrupt must not hide that the znode exists now.
+    match session.call(|xid, out| wire::create(out, xid, root, b""))? {
+        (0, _) => Ok(session),
+        (err, _) => Err(format!("create {root}: {}", wire::error_name(err))),
+    }
 }
 
 /// Creates the znodes that a workload needs below `root`.
@@ -112,7 +116,7 @@ pub(crate) fn create_in_multis(
 }
 
 fn check_created(path: &str, err: i32) -> Result<(), String> {
-    if err == 0 { Ok(()) } else { Err(format!("create {path}: {}", wire::error_name(err))) }
+    if err == 0 { interrupt::check() } else { Err(format!("create {path}: {}", wire::error_name(err))) }
 }
 
 /// Opens `--connections` sessions, and prints the progress.
@@ -174,17 +178,26 @@ pub(crate) fn stable_memory(pids: &[u32]) -> Result<u64, String> {
 
 /// Creates `--count` znodes as /root/xxx/yyy, a thousand below each parent, and reports memory.
 pub(crate) fn load_znodes(args: &Run) -> Result<(), String> {
-    const FAN_OUT: u64 = 1000;
-    let servers = endpoint::resolve(args)?;
     // Memory is measured only with `--server-pid`.
     let rss_before = require_server_pids(args).ok().map(stable_memory).transpose()?;
     let root = args.root();
+    let session = create_root(args, &root)?;
+    let (result, cleaned) = (fill_root(args, session, &root, rss_before), clean_up_after_load(args, &root));
+    report::print_measure(args, result?);
+    cleaned
+}
+
+fn fill_root(
+    args: &Run,
+    mut session: Session,
+    root: &str,
+    rss_before: Option<u64>,
+) -> Result<serde_json::Value, String> {
+    const FAN_OUT: u64 = 1000;
     let data = plan::value(args.value_bytes);
-    let mut session = Session::open(&servers, 30_000)?;
     let parents = args.count.div_ceil(FAN_OUT);
     let start = Instant::now();
     let mut reported_at = start;
-    create_all(&mut session, 1, |_| root.clone(), b"")?;
     create_all(&mut session, parents, |parent| format!("{root}/{parent:03}"), b"")?;
     let path = |number: u64| format!("{root}/{:03}/{:03}", number / FAN_OUT, number % FAN_OUT);
     // The send times of the unanswered creates. Both closures need them.
@@ -202,7 +215,7 @@ pub(crate) fn load_znodes(args: &Run) -> Result<(), String> {
                 let rate = number as f64 / start.elapsed().as_secs_f64();
                 args.progress(&format!("{number} of {} znodes created, {rate:.0}/s", args.count));
             }
-            if err == 0 { Ok(()) } else { check_created(&path(number), err) }
+            if err == 0 { interrupt::check() } else { check_created(&path(number), err) }
         },
     )?;
     let took = start.elapsed().as_secs_f64();
@@ -222,9 +235,7 @@ pub(crate) fn load_znodes(args: &Run) -> Result<(), String> {
         result["server_rss_after"] = rss_after.into();
         result["bytes_per_znode"] = ((rss_after as f64 - rss_before as f64) / args.count as f64).into();
     }
-    clean_up(args, &root)?;
-    report::print_measure(args, result);
-    Ok(())
+    Ok(result)
 }
 
 /// Measures the time until the server grants a session and answers a read.

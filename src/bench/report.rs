@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use ringkeeper_sys::{out, outln};
 
-use super::compare::rounds::GENERATOR_LIMIT;
+use super::compare::rounds::{GENERATOR_LIMIT, is_generators_share};
 use super::load::Outcome;
 use super::{BenchCommand, wire};
 
@@ -55,10 +55,17 @@ pub(crate) fn load_json(args: &BenchCommand, outcome: &Outcome) -> Value {
         "errors": errors,
         "error_count": tally.error_count(),
         "unsent": tally.unsent,
+        "is_mixed": tally.is_mixed() || args.is_mixed(),
         "generator_cpu": outcome.generator_cpu,
     });
     if args.rate.is_some() && count > 0 {
-        value["generator_delay_us"] = (tally.send_delay_ns as f64 / 1e3 / count as f64).into();
+        let delay = latency_json(&tally.send_delay, tally.send_delay.len(), outcome.seconds);
+        value["generator_delay_us"] = delay["mean_us"].clone();
+        value["generator_delay"] = delay;
+        value["generator_was_late"] = (!late_figures(&value).is_empty()).into();
+    }
+    if args.rate.is_none() {
+        value["slowest_kind_us"] = (tally.slowest_kind_ns() as f64 / 1e3).into();
     }
     if let Some(beside) = &outcome.beside {
         value["beside"] = json!({
@@ -74,6 +81,16 @@ pub(crate) fn load_json(args: &BenchCommand, outcome: &Outcome) -> Value {
         value["server_rss"] = resident.into();
     }
     value
+}
+
+/// The latencies of an open loop's report of which the generator's own delay is a large part.
+fn late_figures(report: &Value) -> Vec<&'static str> {
+    let is_late = |name: &&str| {
+        let figure = |part: &str| report[part][format!("{name}_us")].as_f64();
+        let lowest = ["reads", "writes"].into_iter().filter_map(figure).reduce(f64::min);
+        figure("generator_delay").zip(lowest).is_some_and(|(delay, latency)| is_generators_share(delay, latency))
+    };
+    ["mean", "p50", "p90", "p99", "p99.9", "max"].into_iter().filter(is_late).collect()
 }
 
 fn print_latency(name: &str, part: &Value) {
@@ -153,8 +170,14 @@ fn print_load(args: &BenchCommand, value: &Value) {
             beside["cpu"].as_f64().unwrap_or_default() * 100.0
         );
     }
+    let late = late_figures(value);
+    if !late.is_empty() {
+        let longest = human_micros(value["generator_delay"]["max_us"].as_f64().unwrap_or_default());
+        outln!("  the generator was late by up to {longest}, so these latencies are inconclusive: {}", late.join(", "));
+    }
     if value["unsent"] != 0 {
-        outln!("  the server did not keep up: {} requests were due and could not be sent", value["unsent"]);
+        let cause = if late.contains(&"mean") { "the generator" } else { "the server" };
+        outln!("  {cause} did not keep up: {} requests were due and could not be sent", value["unsent"]);
     }
     for (name, count) in value["errors"].as_object().into_iter().flatten() {
         outln!("  error   {name}: {count}");

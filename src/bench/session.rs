@@ -270,6 +270,12 @@ impl Session {
         Ok(answer)
     }
 
+    /// Sends one request, and waits for its reply, whatever that says. Cheaper than `call`.
+    pub(crate) fn ask(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<(), String> {
+        self.send(encode)?;
+        read_frame(&mut self.stream).map(drop).map_err(|e| format!("no reply from the server: {e}"))
+    }
+
     /// Sends one request and does not wait; `finish` takes its answer.
     pub(crate) fn send(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<Sent, String> {
         let xid = self.next_xid();
@@ -389,5 +395,6 @@ pub(crate) fn wait_until_served(server: &Endpoint, timeout: Duration) -> Result<
             Err(e) if start.elapsed() > timeout => return Err(format!("{server} does not serve: {e}")),
             Err(_) => std::thread::sleep(Duration::from_millis(5)),
         }
+        crate::interrupt::check()?;
     }
 }

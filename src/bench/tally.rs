@@ -40,8 +40,10 @@ pub(crate) struct Tally {
     pub errors: BTreeMap<i32, u64>,
     /// Open loop: requests that were due in the period but could not even be sent in it.
     pub unsent: u64,
-    /// Open loop: the total time by which the generator itself has delayed the requests of the period.
-    pub send_delay_ns: u64,
+    /// Open loop: the time by which the generator itself has delayed each request of the period.
+    pub send_delay: Histogram<u64>,
+    /// The number and the total latency of all answered requests, also outside the period.
+    answered_ever: [(u64, u64); 2],
     /// The replies that are not in the histogram yet, as (start time, count). Requests that are sent together and
     /// answered together have the same latency. They are counted here and recorded with one call, which saves CPU.
     unrecorded: [(u64, u64); 2],
@@ -58,7 +60,8 @@ impl Tally {
             total: 0,
             errors: BTreeMap::new(),
             unsent: 0,
-            send_delay_ns: 0,
+            send_delay: histogram(),
+            answered_ever: [(0, 0); 2],
             unrecorded: [(0, 0); 2],
         }
     }
@@ -88,6 +91,8 @@ impl Tally {
 
     #[inline]
     fn record(&mut self, kind: Kind, (start, replies): (u64, u64), now: u64) {
+        let (count, total_ns) = &mut self.answered_ever[kind as usize];
+        (*count, *total_ns) = (*count + replies, total_ns.saturating_add(replies * now.saturating_sub(start)));
         let moment = if self.by == Counted::ByAnswer { now } else { start };
         if replies == 0 || moment < self.period_start_ns || moment >= self.period_end_ns {
             return;
@@ -106,7 +111,7 @@ impl Tally {
     #[inline]
     pub(crate) fn delayed(&mut self, due: u64, delay_ns: u64) {
         if due >= self.period_start_ns {
-            self.send_delay_ns += delay_ns;
+            self.send_delay.saturating_record(delay_ns);
         }
     }
 
@@ -119,13 +124,35 @@ impl Tally {
         for kind in 0..2 {
             self.latency[kind].add(&other.latency[kind]).expect("the same bounds");
             self.count[kind] += other.count[kind];
+            self.answered_ever[kind].0 += other.answered_ever[kind].0;
+            self.answered_ever[kind].1 += other.answered_ever[kind].1;
         }
         self.total += other.total;
         self.unsent += other.unsent;
-        self.send_delay_ns += other.send_delay_ns;
+        self.send_delay.add(&other.send_delay).expect("the same bounds");
+        self.period_end_ns = self.period_end_ns.min(other.period_end_ns);
         for (code, count) in &other.errors {
             *self.errors.entry(*code).or_default() += count;
         }
+    }
+
+    /// Ends the period at `now`, if it would last longer.
+    pub(crate) fn end_early(&mut self, now: u64) {
+        self.period_end_ns = self.period_end_ns.min(now);
+    }
+
+    pub(crate) fn period_seconds(&self) -> f64 {
+        self.period_end_ns.saturating_sub(self.period_start_ns) as f64 / 1e9
+    }
+
+    /// Whether both kinds of request were answered at any time.
+    pub(crate) fn is_mixed(&self) -> bool {
+        self.answered_ever.iter().all(|(count, _)| *count > 0)
+    }
+
+    /// The higher one of the mean latencies of reads and of writes.
+    pub(crate) fn slowest_kind_ns(&self) -> u64 {
+        self.answered_ever.iter().filter_map(|(count, total_ns)| total_ns.checked_div(*count)).max().unwrap_or(0)
     }
 
     pub(crate) fn error_count(&self) -> u64 {

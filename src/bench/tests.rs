@@ -42,7 +42,11 @@ fn outcome(fault: Fault, extra_args: &[&str]) -> Result<load::Outcome, String> {
     let mirror = Mirror::start(None, 100, fault)?;
     let args = long_args(&mirror, extra_args);
     args.check()?;
-    load::run(&Run { args: args.clone(), login: None, mix: None }, ROOT, Plan::Templates(Templates::new(&args, ROOT)))
+    load::run(
+        &Run { args: args.clone(), login: None, mix: None, round: 0 },
+        ROOT,
+        Plan::Templates(Templates::new(&args, ROOT)),
+    )
 }
 
 #[test]
@@ -51,7 +55,7 @@ fn every_workload_runs_without_an_error() {
     for workload in Workload::value_variants() {
         let workload = &workload.to_possible_value().unwrap().get_name().to_string();
         let mirror = Mirror::start(None, 100, Fault::None).unwrap();
-        run_command(args(&mirror, &["--workload", workload, "--keys", "10", "-k", "7", "--json"])).unwrap();
+        run_whole(args(&mirror, &["--workload", workload, "--keys", "10", "-k", "7", "--json"])).unwrap();
     }
 }
 
@@ -81,7 +85,7 @@ fn an_error_is_counted_and_fails_the_run() {
     assert_eq!(tally.errors.get(&-101), Some(&4), "one on each connection");
     let mirror = Mirror::start(None, 100, Fault::Error(40)).unwrap();
     // With ten targets, setup and cleanup send under forty requests per connection, so only the load meets the fault.
-    let message = run_command(long_args(&mirror, &["--workload", "read", "--keys", "10", "--json"])).unwrap_err();
+    let message = run_whole(long_args(&mirror, &["--workload", "read", "--keys", "10", "--json"])).unwrap_err();
     assert_eq!(message, "4 requests were answered with an error");
 }
 
@@ -119,7 +123,7 @@ fn an_open_loop_charges_a_stall_to_every_request_that_was_due() {
     args.connections = Some(1);
     args.duration = Some(Duration::from_millis(1500));
     let tally = load::run(
-        &Run { args: args.clone(), login: None, mix: None },
+        &Run { args: args.clone(), login: None, mix: None, round: 0 },
         ROOT,
         Plan::Templates(Templates::new(&args, ROOT)),
     )
@@ -139,7 +143,10 @@ fn every_disturbance_takes_its_turn_and_is_reported() {
         let mut args = long_args(&mirror, &["--workload", "mixed", "--rate", "1000"]);
         args.beside = Some(*beside);
         let plan = Plan::Templates(Templates::new(&args, ROOT));
-        let done = load::run(&Run { args: args.clone(), login: None, mix: None }, ROOT, plan).unwrap().beside.unwrap();
+        let done = load::run(&Run { args: args.clone(), login: None, mix: None, round: 0 }, ROOT, plan)
+            .unwrap()
+            .beside
+            .unwrap();
         assert!(done.times >= 1, "{}", done.what);
         assert!(done.slowest > Duration::ZERO);
     }
@@ -183,7 +190,7 @@ fn runs_on_prepared_targets_create_different_znodes() {
 fn targets_are_created_in_multis_or_not_at_all() {
     let run = |fault, extra_args: &[&str]| {
         let mirror = Mirror::start(None, 100, fault).unwrap();
-        run_command(args(&mirror, &[&["--workload", "read", "--keys", "25", "--keep"], extra_args].concat()))
+        run_whole(args(&mirror, &[&["--workload", "read", "--keys", "25", "--keep"], extra_args].concat()))
     };
     let in_multis = &["--keys-per-multi", "10", "--zipfian"];
     assert_eq!(run(Fault::None, in_multis), Ok(()));
@@ -198,7 +205,7 @@ fn targets_are_created_in_multis_or_not_at_all() {
 fn options_of_targets_are_refused_where_there_are_none() {
     let mirror = Mirror::start(None, 100, Fault::None).unwrap();
     for [flag, value] in [["--workload", "clickhouse-read"], ["--measure", "load-znodes"]] {
-        assert!(run_command(args(&mirror, &[flag, value, "--zipfian"])).unwrap_err().contains("--zipfian"));
+        assert!(run_whole(args(&mirror, &[flag, value, "--zipfian"])).unwrap_err().contains("--zipfian"));
     }
 }
 
@@ -230,4 +237,8 @@ fn durations() {
     assert_eq!(parse_duration("2m"), Ok(Duration::from_secs(120)));
     assert!(parse_duration("fast").is_err());
     assert!(parse_duration("-1s").is_err());
+}
+
+fn run_whole(args: BenchCommand) -> Result<(), String> {
+    run_command(args, drop)
 }

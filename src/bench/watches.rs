@@ -28,7 +28,7 @@ pub(crate) fn watchers(args: &Run) -> Result<(), String> {
         json!({
             "measure": "watchers",
             "watchers": args.connections(),
-            "rounds": args.rounds,
+            "rounds": micros.len(),
             "median_us": micros[micros.len() / 2],
             "min_us": micros[0],
             "max_us": micros[micros.len() - 1],
@@ -59,7 +59,7 @@ fn watch_rounds(args: &Run, servers: &[Endpoint], root: &str, writer: &mut Sessi
         .finish();
     let mut round_micros = Vec::with_capacity(args.rounds);
     let mut reported_at = Instant::now();
-    for round in 0..args.rounds {
+    for round in (0..args.rounds).take_while(|round| *round == 0 || !crate::interrupt::is_requested()) {
         let xid = round as i32 + 1;
         let mut watch = Vec::new();
         wire::read(&mut watch, xid, wire::op::GET_DATA, root, true);
@@ -168,6 +168,10 @@ pub(crate) fn watches(args: &Run) -> Result<(), String> {
     let root = args.root();
     let mut writer = create_root(args, &root)?;
     let result = set_watches(args, pids, &servers, &root, &mut writer);
+    if result.is_err() {
+        // The session may still be owed replies.
+        writer = Session::open(&servers, 30_000)?;
+    }
     writer.delete_tree(&root, |_| {})?;
     writer.close()?;
     report::print_measure(args, result?);

@@ -14,7 +14,7 @@ use super::Behaviour;
 use super::period::Period;
 use crate::session::{self, ANSWER_TIMEOUT};
 use crate::wire::{self, FrameWriter, op};
-use crate::{Run, endpoint};
+use crate::{Run, endpoint, interrupt};
 
 const LENGTH_BYTES: usize = 4;
 
@@ -145,10 +145,13 @@ impl Clients {
         // A load with a fixed amount of work is measured as a whole, without a warm-up.
         behaviour.total_operations().map(|count| self.period.open_for_operations(count)).transpose()?;
         behaviour.send_first_requests(&mut self);
-        self.run_until(behaviour, |clients| clients.period.results.is_some())?;
+        self.run_until(behaviour, |clients| clients.period.results.is_some() || interrupt::is_requested())?;
+        if self.period.results.is_none() {
+            self.period.close_early(self.now)?;
+        }
         (0..self.count()).for_each(|client| self.request(client, op::CLOSE_SESSION).finish());
         self.run_until(behaviour, |clients| clients.connections.iter().all(|client| client.is_closed))?;
-        Ok(self.period.results.expect("waited for above"))
+        self.period.results.filter(|report| !report.is_null()).ok_or_else(|| interrupt::INTERRUPTED.into())
     }
 
     fn run_until(&mut self, behaviour: &mut impl Behaviour, is_over: fn(&Clients) -> bool) -> Result<(), String> {

@@ -50,7 +50,7 @@ pub(crate) struct ApplicationArgs {
     pub application: Option<Application>,
     /// Multiplies the size of the application [default: 1]
     #[arg(long, requires = "application", value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N")]
-    scale: Option<u16>,
+    pub scale: Option<u16>,
 }
 
 impl ApplicationArgs {

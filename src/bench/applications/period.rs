@@ -75,6 +75,13 @@ impl Period {
         Ok(())
     }
 
+    /// Closes the period at the time of the last operation. The report is null if there was none in the period.
+    pub(super) fn close_early(&mut self, now: Instant) -> Result<(), String> {
+        let start_sample = self.start_sample.as_ref().filter(|_| !self.latency.is_empty());
+        self.results = Some(start_sample.map_or(Ok(Value::Null), |start| self.report(start, &self.sample(now)?))?);
+        Ok(())
+    }
+
     fn report(&self, start_sample: &Sample, end_sample: &Sample) -> Result<Value, String> {
         let (seconds, count) = ((end_sample.at - start_sample.at).as_secs_f64(), self.latency.len());
         let mut value = json!({

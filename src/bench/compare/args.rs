@@ -1,7 +1,10 @@
 //! The options of `ringkeeper bench` that measure in rounds.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use ringkeeper_client::Options;
 
 use crate::applications::Application;
 use crate::{BenchCommand, Run};
@@ -11,12 +14,15 @@ const NOISE_PERCENT: f64 = 5.0;
 /// Higher than `NOISE_PERCENT`, because the machine's speed may have changed since the baseline was saved.
 const BASELINE_NOISE_PERCENT: f64 = 10.0;
 
+/// Finds the placement of each server's threads, by server. The second argument is the value of `--admin`.
+pub type AskPlacement = fn(&Options, Option<&str>) -> BTreeMap<String, String>;
+
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(group = clap::ArgGroup::new("in_rounds")
-    .args(["against", "save", "baseline", "sweep"])
+    .args(["against", "save", "baseline", "sweep", "compare"])
     .multiple(true)
     .conflicts_with_all(["measure", "server_pid"]))]
-#[command(group = clap::ArgGroup::new("reference").args(["against", "baseline"]))]
+#[command(group = clap::ArgGroup::new("reference").args(["against", "baseline", "compare"]))]
 pub(crate) struct CompareArgs {
     /// Run the load on these servers too, in alternating rounds, and say whether --server is better or worse
     #[arg(long, value_name = "HOST:PORT")]
@@ -24,10 +30,20 @@ pub(crate) struct CompareArgs {
     /// Measure --server in rounds, and write them to this file for a later --baseline
     #[arg(long, value_name = "FILE")]
     pub save: Option<PathBuf>,
-    /// Say whether --server is better or worse than in this file of --save; the load must be the same
+    /// Say whether --server is better or worse than in this file of --save, under the file's load
     #[arg(long, value_name = "FILE")]
     pub baseline: Option<PathBuf>,
-    /// Count a difference up to this size as noise, and twice as much for p99 [default: 5, or 10 with --baseline]
+    /// Say whether the second of two files of --save is better or worse than the first; needs no server
+    #[arg(long, num_args = 2, conflicts_with_all = ["save", "sweep"], value_names = ["BEFORE", "AFTER"])]
+    pub compare: Vec<PathBuf>,
+    /// The name of --server in the output and in a saved file; a second --name is for the other side
+    #[arg(long, short = 'n', requires = "in_rounds", value_name = "NAME")]
+    pub name: Vec<String>,
+    /// The servers' admin addresses, which tell --save and --baseline how their threads are pinned [default: found
+    /// from --server, usually port 8080]
+    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
+    pub admin: Option<String>,
+    /// Count a difference up to this size as noise, and twice as much for p99 [default: 5, or 10 with saved runs]
     #[arg(long, requires = "reference", value_parser = parse_percent, value_name = "PERCENT")]
     #[arg(conflicts_with_all = ["sweep", "measure", "server_pid"])]
     pub noise: Option<f64>,
@@ -40,6 +56,8 @@ pub(crate) struct CompareArgs {
     /// The parent znode on the servers of `--against`, if it differs from `--root`.
     #[arg(skip)]
     pub against_root: Option<String>,
+    #[arg(skip)]
+    pub ask_placement: Option<AskPlacement>,
 }
 
 fn parse_percent(text: &str) -> Result<f64, &'static str> {
@@ -56,6 +74,14 @@ impl CompareArgs {
         // clap does not enforce this if a flag that conflicts with `--sweep` is given.
         if self.plot.is_some() && !self.sweep {
             return Err("--plot needs --sweep".into());
+        }
+        let extension = self.plot.as_ref().and_then(|file| file.extension()).map(|it| it.to_ascii_lowercase());
+        if extension.is_some_and(|it| ["png", "jpg", "jpeg", "gif", "pdf"].iter().any(|other| it == *other)) {
+            return Err("--plot draws only SVG; give a file name that ends with .svg".into());
+        }
+        let sides = 1 + usize::from(self.against.is_some() || self.baseline.is_some() || !self.compare.is_empty());
+        if self.name.len() > sides {
+            return Err("there are more --name options than sides".into());
         }
         if !self.sweep && args.rounds < 2 {
             return Err("--rounds must be at least 2, because one round does not show the noise".into());
@@ -74,7 +100,7 @@ impl CompareArgs {
 
     /// The noise threshold, as a fraction.
     pub(super) fn noise(&self) -> f64 {
-        self.noise.unwrap_or(if self.baseline.is_some() { BASELINE_NOISE_PERCENT } else { NOISE_PERCENT }) / 100.0
+        self.noise.unwrap_or(if self.against.is_some() { NOISE_PERCENT } else { BASELINE_NOISE_PERCENT }) / 100.0
     }
 
     /// The arguments for `--server`, followed by those for `--against`.

@@ -1,15 +1,15 @@
-//! Describes a load by the options that shape it, so that a baseline of another load can be refused.
+//! Describes a load by the options that shape it, so that a baseline's load can be repeated, and another refused.
 //!
 //! The servers, TLS, the login, `--cpu` and the warm-up are left out, because a user may want to compare them.
 
 use clap::ValueEnum;
-use ringkeeper_wire::base::SplitMix64;
+use ringkeeper_wire::base::{SplitMix64, duration};
 use serde_json::{Map, Value, json};
 
 use crate::applications::Application;
 use crate::mix::Mix;
 use crate::mix::spec::Spec;
-use crate::{Run, Workload};
+use crate::{BenchCommand, Run, Workload};
 
 /// The values by the names of their flags. An option that is off, or has no effect on the load, has no entry. A new
 /// option therefore leaves older baselines valid.
@@ -43,6 +43,40 @@ pub(super) fn of(args: &Run) -> Result<Identity, String> {
     };
     identity.retain(|_, value| !value.is_null());
     Ok(identity)
+}
+
+/// Sets each option of `load` that the command line has not given. An error is the name of an invalid option.
+pub(super) fn adopt(args: &mut BenchCommand, load: &Identity) -> Result<(), String> {
+    fn choice<T: ValueEnum>(value: &Value) -> Option<T> {
+        T::from_str(value.as_str()?, false).ok()
+    }
+    for (flag, value) in load {
+        // Tools such as jq may rewrite 10 as 10.0.
+        let count = || value.as_f64().filter(|it| it.fract() == 0.0 && *it >= 0.0).map(|it| it as usize);
+        let is_valid = match flag.as_str() {
+            _ if args.given.has(flag) => Some(()),
+            "workload" => choice(value).map(|it| args.workload = it),
+            "application" => choice(value).map(|it| args.application.application = Some(it)),
+            "scale" => count().filter(|it| (1..=1000).contains(it)).map(|it| args.application.scale = Some(it as u16)),
+            "connections" => count().map(|it| args.connections = Some(it)),
+            "outstanding" => count().map(|it| args.outstanding = Some(it)),
+            "threads" => count().map(|it| args.threads = it),
+            "duration" => value.as_str().and_then(|it| duration::flag(it).ok()).map(|it| args.duration = Some(it)),
+            "rate" => value.as_f64().map(|it| args.rate = Some(it)),
+            "keys" => count().map(|it| args.keys = it),
+            "value-bytes" => count().map(|it| args.value_bytes = it),
+            "read-ratio" => value.as_f64().map(|it| args.read_ratio = it),
+            "children" => count().map(|it| args.children = it),
+            "zipfian" => value.as_bool().map(|it| args.requests.zipfian = it),
+            "linearizable" => value.as_bool().map(|it| args.requests.linearizable = it),
+            "extension" => choice(value).map(|it| args.requests.extension = Some(it)),
+            "beside" => choice(value).map(|it| args.beside = Some(it)),
+            // The file of `--keeper-bench` must be given again. The comparison of the loads asks for it.
+            _ => Some(()),
+        };
+        is_valid.ok_or(flag)?;
+    }
+    Ok(())
 }
 
 fn name(value: impl ValueEnum) -> String {
@@ -93,4 +127,11 @@ pub(super) fn title(args: &Run) -> String {
         None => format!("{}: {connections} connections x {outstanding} outstanding", args.workload_name()),
     };
     title + &args.rate.map(|rate| format!(", {rate}/s")).unwrap_or_default()
+}
+
+/// As [`title`], from a saved load.
+pub(super) fn title_of_saved(load: &Identity) -> String {
+    let name = ["application", "workload", "keeper-bench"].iter().find_map(|flag| load.get(*flag)?.as_str());
+    let connections = load.get("connections").and_then(Value::as_f64).unwrap_or_default();
+    format!("{}: {connections} connections", name.unwrap_or("a load").replace(char::is_control, " "))
 }

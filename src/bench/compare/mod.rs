@@ -9,7 +9,9 @@
 //! rounds       the order of rounds, and their reports
 //! ratio        a ratio with its confidence interval
 //! verdict      which ratios are differences
-//! comparison   --against, --save and --baseline
+//! doubts       what the figures of a side do not show
+//! comparison   --against, --save, --baseline and --compare
+//! search       the best of several variants, for `tune --search`
 //! saved        the file of --save and --baseline
 //! identity     what makes two loads the same
 //! steps        the rates of a sweep
@@ -21,51 +23,56 @@
 mod args;
 mod comparison;
 mod destination;
+mod doubts;
 mod identity;
 pub mod plot;
 mod ratio;
 pub mod rounds;
 mod saved;
+pub mod search;
 mod side;
 pub mod steps;
 mod sweep;
 mod verdict;
 mod warm_up;
 
+pub use args::AskPlacement;
 pub(crate) use args::CompareArgs;
+pub use verdict::table;
 
-use crate::{FALLBACK_CONNECTIONS, Run, endpoint, fit_connections};
+use crate::{BenchCommand, Run, endpoint, fit_connections};
 use destination::Destination;
 use saved::Saved;
 use side::Side;
 
+/// Reads the file of `--baseline`, and takes from it the load options that the command line lacks.
+pub(crate) fn take_baseline(args: &mut BenchCommand) -> Result<Option<Saved>, String> {
+    let Some(baseline) = args.compare.baseline.as_deref().map(Saved::read).transpose()? else { return Ok(None) };
+    identity::adopt(args, &baseline.load).map_err(|flag| format!("the baseline has an invalid value for --{flag}"))?;
+    Ok(Some(baseline))
+}
+
+/// `--compare`.
+pub(crate) fn saved_runs(args: &BenchCommand, [before, after]: &[std::path::PathBuf; 2]) -> Result<(), String> {
+    args.compare.check(args)?;
+    comparison::of_files(args, Saved::read(before)?, Saved::read(after)?)
+}
+
 /// Runs the rounds that the options ask for, and prints the result. Files are checked before any server is contacted.
-pub(crate) fn run(mut args: Run, may_use_fewer: bool) -> Result<(), String> {
+pub(crate) fn run(args: Run, baseline: Option<Saved>, may_use_fewer: bool) -> Result<(), String> {
     let options = &args.compare.clone();
     options.check(&args)?;
-    args.args.duration = Some(options.round_duration(&args));
     let destination = options.save.as_deref().or(options.plot.as_deref()).map(Destination::check).transpose()?;
-    let baseline = options.baseline.as_deref().map(Saved::read).transpose()?;
-    let check_baseline = |args: &Run| baseline.as_ref().map_or(Ok(()), |it| it.check_load(&identity::of(args)?));
-    // The baseline may have fallen back to fewer connections, although the command line is the same.
-    if may_use_fewer
-        && args.connections() > FALLBACK_CONNECTIONS
-        && baseline.as_ref().is_some_and(|it| it.load.get("connections") == Some(&FALLBACK_CONNECTIONS.into()))
-    {
-        args.progress(&format!("using {FALLBACK_CONNECTIONS} connections, as the baseline did"));
-        args.args.connections = Some(FALLBACK_CONNECTIONS);
-    }
-    check_baseline(&args)?;
-
+    baseline.iter().try_for_each(|baseline| baseline.check_load(&identity::of(&args)?))?;
     let mut runs = options.runs(args);
     if let Some(against) = runs.get(1) {
         endpoint::resolve(against).map_err(|why| why.replacen("--server", "--against", 1))?;
     }
     if may_use_fewer {
         fit_connections(&mut runs)?;
-        check_baseline(&runs[0])?;
     }
-    let mut sides = Vec::from_iter(runs.into_iter().map(Side::new));
+    let mut sides =
+        Vec::from_iter(runs.into_iter().enumerate().map(|(at, run)| Side::new(run, options.name.get(at).cloned())));
     let outcome = sides.iter_mut().try_for_each(Side::prepare).and_then(|()| match options.sweep {
         true => sweep::run(&mut sides, options, destination),
         false => comparison::run(&mut sides, options, baseline, destination),

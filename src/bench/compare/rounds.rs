@@ -60,35 +60,139 @@ impl Reports {
     /// Whether the generator of an open loop has caused much of the latency. Its CPU time cannot tell, because it spins
     /// until a request is due.
     pub(super) fn has_late_generator(&self) -> bool {
-        const SHARE_MAX: f64 = 1.0 / 3.0;
         let (delay, latency) = (self.median("/generator_delay_us"), self.median("/all/mean_us"));
-        delay.zip(latency).is_some_and(|(delay, latency)| delay > SHARE_MAX * latency)
+        delay.zip(latency).is_some_and(|(delay, latency)| is_generators_share(delay, latency))
     }
+}
+
+/// Whether the generator's own `delay` is so much of a `latency` that the latency says little about the server.
+pub(crate) fn is_generators_share(delay: f64, latency: f64) -> bool {
+    3.0 * delay > latency
 }
 
 /// What a verdict needs of one round. This is also a part of the saved format.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct Figures {
-    pub ops_per_s: f64,
+pub struct Figures {
+    pub(crate) ops_per_s: f64,
+    pub(crate) p50_us: f64,
+    pub(crate) p99_us: f64,
+    /// Only for a load that has both kinds of request. A round may lack a rare kind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reads: Option<Percentiles>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) writes: Option<Percentiles>,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Percentiles {
     pub p50_us: f64,
     pub p99_us: f64,
 }
 
 impl Figures {
+    pub(crate) fn pooled(ops_per_s: f64, Percentiles { p50_us, p99_us }: Percentiles) -> Figures {
+        Figures { ops_per_s, p50_us, p99_us, reads: None, writes: None }
+    }
+
     /// A round without any reply counts as one operation that took the whole round. To leave it out would hide a stall.
     pub(super) fn of(report: &Value) -> Figures {
         let seconds = report["seconds"].as_f64().expect("every report has its duration");
-        let figure = |pointer| report.pointer(pointer).and_then(Value::as_f64).filter(|it| *it > 0.0);
-        Figures {
-            ops_per_s: figure(RATE).unwrap_or(1.0 / seconds),
-            p50_us: figure("/all/p50_us").unwrap_or(seconds * 1e6),
-            p99_us: figure("/all/p99_us").unwrap_or(seconds * 1e6),
+        let positive = |value: &Value| value.as_f64().filter(|it| *it > 0.0);
+        let percentiles = |part: &str| {
+            let [p50_us, p99_us] =
+                ["p50_us", "p99_us"].map(|key| positive(&report[part][key]).unwrap_or(seconds * 1e6));
+            Percentiles { p50_us, p99_us }
+        };
+        let has = |kind: &str| report["is_mixed"] == true && (report[kind]["count"] != 0 || report["ops"] == 0);
+        let [reads, writes] = ["reads", "writes"].map(|kind| has(kind).then(|| percentiles(kind)));
+        let ops_per_s = positive(&report["ops_per_s"]).unwrap_or(1.0 / seconds);
+        Figures { reads, writes, ..Figures::pooled(ops_per_s, percentiles("all")) }
+    }
+
+    /// Needs at least two rounds.
+    pub(super) fn typical(rounds: &[Figures]) -> Figures {
+        let of =
+            |p50: Figure, p99: Figure| Some(Percentiles { p50_us: p50.typical(rounds)?, p99_us: p99.typical(rounds)? });
+        let (ops_per_s, all) =
+            Figure::Rate.typical(rounds).zip(of(Figure::P50, Figure::P99)).expect("two rounds or more");
+        let (reads, writes) = (of(Figure::ReadsP50, Figure::ReadsP99), of(Figure::WritesP50, Figure::WritesP99));
+        Figures { reads, writes, ..Figures::pooled(ops_per_s, all) }
+    }
+
+    pub fn latencies(&self) -> String {
+        let show = |p50_us, p99_us| format!("p50 {}, p99 {}", human_micros(p50_us), human_micros(p99_us));
+        match self.reads.zip(self.writes) {
+            Some((reads, writes)) => {
+                format!("reads {}; writes {}", show(reads.p50_us, reads.p99_us), show(writes.p50_us, writes.p99_us))
+            }
+            None => show(self.p50_us, self.p99_us),
         }
     }
 }
 
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.0}/s, p50 {}, p99 {}", self.ops_per_s, human_micros(self.p50_us), human_micros(self.p99_us))
+        write!(f, "{:.0}/s, {}", self.ops_per_s, self.latencies())
+    }
+}
+
+/// One of the numbers in [`Figures`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Figure {
+    Rate,
+    P50,
+    P99,
+    ReadsP50,
+    ReadsP99,
+    WritesP50,
+    WritesP99,
+}
+
+impl Figure {
+    pub(super) const POOLED: [Figure; 2] = [Figure::P50, Figure::P99];
+    pub(super) const BY_KIND: [Figure; 4] = [Figure::ReadsP50, Figure::ReadsP99, Figure::WritesP50, Figure::WritesP99];
+    pub(super) const ALL: [Figure; 7] = {
+        use Figure::*;
+        [Rate, P50, P99, ReadsP50, ReadsP99, WritesP50, WritesP99]
+    };
+
+    pub(super) fn name(self) -> &'static str {
+        ["rate", "p50", "p99", "reads p50", "reads p99", "writes p50", "writes p99"][self as usize]
+    }
+
+    /// Its name in JSON.
+    pub(super) fn key(self) -> &'static str {
+        ["ops_per_s", "p50_us", "p99_us", "reads_p50_us", "reads_p99_us", "writes_p50_us", "writes_p99_us"]
+            [self as usize]
+    }
+
+    pub(super) fn is_p99(self) -> bool {
+        matches!(self, Figure::P99 | Figure::ReadsP99 | Figure::WritesP99)
+    }
+
+    pub(super) fn of(self, round: &Figures) -> Option<f64> {
+        Some(match self {
+            Figure::Rate => round.ops_per_s,
+            Figure::P50 => round.p50_us,
+            Figure::P99 => round.p99_us,
+            Figure::ReadsP50 => round.reads?.p50_us,
+            Figure::ReadsP99 => round.reads?.p99_us,
+            Figure::WritesP50 => round.writes?.p50_us,
+            Figure::WritesP99 => round.writes?.p99_us,
+        })
+    }
+
+    /// The values of the rounds that have this figure.
+    pub(super) fn each(self, rounds: &[Figures]) -> Vec<f64> {
+        rounds.iter().filter_map(|round| self.of(round)).collect()
+    }
+
+    /// Whether enough rounds have this figure for an interval.
+    pub(super) fn is_in(self, rounds: &[Figures]) -> bool {
+        self.each(rounds).len() >= 2
+    }
+
+    pub(super) fn typical(self, rounds: &[Figures]) -> Option<f64> {
+        super::ratio::typical(&self.each(rounds))
     }
 }

@@ -1,40 +1,79 @@
-//! The JSON file of `--save` and `--baseline`. Every later release must read the files in `samples`.
+//! The rounds of one side, which are also the JSON file of `--save` and `--baseline`.
+//! Every later release must read the files in `samples`.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use ringkeeper_sys::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::identity::{self, Identity};
-use super::rounds::Figures;
+use super::rounds::{Figure, Figures};
 
 /// Readers ignore unknown fields. Raise this number only if an earlier release would misread the file.
 const FORMAT: u64 = 1;
 /// Enough for the largest `--rounds`. The limit keeps a wrong path, such as a device, from filling the memory.
 const BYTES_MAX: u64 = 32 << 20;
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Saved {
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Saved {
     format: u64,
     /// The version of the generator.
     #[serde(default)]
     ringkeeper: String,
+    /// When the run ended, in UTC.
+    #[serde(default)]
+    time: Option<String>,
     pub server: String,
+    /// The name from `--name`.
+    #[serde(default, rename = "name")]
+    pub label: Option<String>,
+    /// The placement of each server's threads, as far as its admin port has told it.
+    #[serde(default)]
+    pub placement: BTreeMap<String, String>,
     pub load: Identity,
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The keys of the figures that allow no verdict.
+    #[serde(default)]
+    pub inconclusive: Vec<String>,
     pub rounds: Vec<Figures>,
     /// The path from which it was read.
     #[serde(skip)]
-    pub name: String,
+    pub file: Option<String>,
 }
 
 impl Saved {
-    pub(super) fn new(server: &str, load: Identity, rounds: Vec<Figures>, warnings: Vec<String>) -> Saved {
-        let (ringkeeper, server) = (env!("CARGO_PKG_VERSION").into(), server.into());
-        Saved { format: FORMAT, ringkeeper, server, load, warnings, rounds, name: String::new() }
+    pub(super) fn new(server: &str, load: Identity, rounds: Vec<Figures>) -> Saved {
+        Saved {
+            format: FORMAT,
+            ringkeeper: env!("CARGO_PKG_VERSION").into(),
+            time: Some(ringkeeper_history::moment::utc(clock::now().wall)),
+            server: server.into(),
+            load,
+            rounds,
+            ..Saved::default()
+        }
+    }
+
+    /// The name for the output. Text from a file cannot control the terminal.
+    pub(super) fn name(&self) -> String {
+        self.label.as_ref().or(self.file.as_ref()).unwrap_or(&self.server).replace(char::is_control, " ")
+    }
+
+    /// A line on when and where the run was measured. `None` if neither a file nor a placement is known.
+    pub(super) fn circumstances(&self) -> Option<String> {
+        let time = self.time.iter().filter(|_| self.file.is_some()).map(|time| format!("measured at {time}"));
+        let placements = self.placement.iter().map(|(server, placement)| format!("{server} had its {placement}"));
+        let facts = Vec::from_iter(time.chain(placements)).join("; ").replace(char::is_control, " ");
+        (!facts.is_empty()).then(|| format!("{}: {facts}", self.name()))
+    }
+
+    pub(super) fn doubts(&self, figure: Figure) -> bool {
+        self.inconclusive.iter().any(|key| key == figure.key())
     }
 
     pub(super) fn to_text(&self) -> String {
@@ -47,7 +86,7 @@ impl Saved {
             .and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes))
             .map_err(|error| format!("cannot read the baseline {name}: {error}"))?;
         let saved = Saved::parse(&ringkeeper_wire::base::saved::text(&bytes));
-        Ok(Saved { name: name.clone(), ..saved.map_err(|why| format!("the baseline {name} {why}"))? })
+        Ok(Saved { file: Some(name.clone()), ..saved.map_err(|why| format!("the baseline {name} {why}"))? })
     }
 
     pub(super) fn parse(text: &str) -> Result<Saved, String> {
@@ -64,7 +103,8 @@ impl Saved {
             _ => return Err(damaged("it has no valid `format` number".into())),
         }
         let saved: Saved = serde_json::from_str(text).map_err(|error| damaged(error.to_string()))?;
-        let is_valid = |it: &Figures| [it.ops_per_s, it.p50_us, it.p99_us].iter().all(|it| (1e-9..1e15).contains(it));
+        let is_valid =
+            |it: &Figures| Figure::ALL.iter().filter_map(|figure| figure.of(it)).all(|it| (1e-9..1e15).contains(&it));
         match saved.rounds.iter().position(|round| !is_valid(round)) {
             Some(at) => Err(damaged(format!("round {} has an impossible figure", at + 1))),
             None if saved.rounds.len() < 2 => Err(damaged("it has fewer than two rounds".into())),
@@ -75,7 +115,9 @@ impl Saved {
     pub(super) fn check_load(&self, load: &Identity) -> Result<(), String> {
         match identity::differences(&self.load, load).join("; ") {
             none if none.is_empty() => Ok(()),
-            some => Err(format!("the baseline {} is of another load: {some}", self.name)),
+            some => {
+                Err(format!("the baseline {} is of another load: {some}", self.file.as_ref().unwrap_or(&self.server)))
+            }
         }
     }
 }

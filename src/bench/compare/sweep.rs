@@ -24,6 +24,7 @@ struct Step {
 
 pub(super) fn run(sides: &mut [Side], options: &CompareArgs, destination: Option<Destination>) -> Result<(), String> {
     sides.iter_mut().try_for_each(warm_up::run)?;
+    Side::fit_rounds_to_latency(sides);
     let rounds = sides[0].args.rounds;
     let closed = measure(sides, (0..sides.len()).map(|side| (side, None)), rounds)?;
     let highest = Vec::from_iter(closed.iter().map(|step| step.reports.median(RATE).unwrap_or_default()));
@@ -56,7 +57,9 @@ pub(super) fn run(sides: &mut [Side], options: &CompareArgs, destination: Option
     // Draw first, because a closed standard output ends the process.
     let drawn = destination.map_or(Ok(()), |destination| destination.write(&plot::svg(&title, &curves)?));
     if args.output.json {
-        let sweeps = Vec::from_iter(curves.iter().zip(highest).map(|(curve, highest)| to_json(curve, highest)));
+        let sweeps = Vec::from_iter(
+            sides.iter().zip(&curves).zip(highest).map(|((side, curve), highest)| to_json(side, curve, highest)),
+        );
         let load = identity::of(args)?;
         outln!("{}", json!({ "load": load, "rounds": rounds, "sweeps": sweeps, "warnings": warnings }));
     } else {
@@ -75,9 +78,9 @@ fn measure(
 ) -> Result<Vec<Step>, String> {
     let mut steps = Vec::from_iter(plan.map(|(side, rate)| Step { side, rate, reports: Reports::default() }));
     let total = rounds * steps.len();
-    for (done, (_, at)) in rounds::alternating(rounds, steps.len()).enumerate() {
+    for (done, (round, at)) in rounds::alternating(rounds, steps.len()).enumerate() {
         let (rate, side) = (steps[at].rate, &mut sides[steps[at].side]);
-        let report = side.run_round(side.args.duration(), rate)?;
+        let report = side.run_round(round, side.args.duration(), rate)?;
         let what = rate.map_or("finding the highest rate".into(), |rate| format!("sweeping at {rate}/s"));
         side.args.progress(&format!("{what}, {} of {total}, {}: {}", done + 1, side.name(), Figures::of(&report)));
         steps[at].reports.0.push(Some(report));
@@ -85,13 +88,13 @@ fn measure(
     Ok(steps)
 }
 
-fn to_json(curve: &Curve, highest: f64) -> Value {
+fn to_json(side: &Side, curve: &Curve, highest: f64) -> Value {
     let step = |point: &Point| {
         let [reads, writes] =
             [0, 1].map(|kind| point.p50_us[kind].map(|p50| json!({ "p50_us": p50, "p99_us": point.p99_us[kind] })));
         json!({ "rate": point.rate, "held": point.held, "reads": reads, "writes": writes })
     };
-    json!({ "server": curve.name, "highest_ops_per_s": highest, "steps": Vec::from_iter(curve.points.iter().map(step)) })
+    json!({ "server": side.args.server(), "name": curve.name, "highest_ops_per_s": highest, "steps": Vec::from_iter(curve.points.iter().map(step)) })
 }
 
 fn print(curve: &Curve, highest: f64) {

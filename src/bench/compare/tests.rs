@@ -7,10 +7,10 @@ use clap::Parser;
 use serde_json::json;
 
 use super::plot::{Curve, Point};
-use super::rounds::{Figures, Reports, alternating};
+use super::rounds::{Figure, Figures, Percentiles, Reports, alternating};
 use super::*;
 use crate::mirror::{Fault, Mirror};
-use crate::{BenchCommand, run_command};
+use crate::run_command;
 
 /// Written by `bench --connections 8 --rounds 5 --save` of the first release with this format. Never edit it.
 const FORMAT_1: &str = include_str!("samples/format-1.json");
@@ -29,7 +29,7 @@ fn parse(words: &str) -> Result<BenchCommand, String> {
 fn identity_of(words: &str) -> identity::Identity {
     let mut args = parse(words).unwrap();
     args.duration = Some(args.compare.round_duration(&args));
-    identity::of(&Run { mix: args.read_mix().unwrap(), args, login: None }).unwrap()
+    identity::of(&Run { mix: args.read_mix().unwrap(), args, login: None, round: 0 }).unwrap()
 }
 
 #[test]
@@ -78,6 +78,39 @@ fn each_option_that_shapes_the_load_is_named_and_no_other() {
 }
 
 #[test]
+fn a_baseline_supplies_each_option_that_the_command_line_lacks() {
+    let adopted = |words: &str, load: &identity::Identity| {
+        let mut args = parse(words).unwrap();
+        identity::adopt(&mut args, load).unwrap();
+        identity::of(&Run { mix: args.read_mix().unwrap(), args, login: None, round: 0 }).unwrap()
+    };
+    for words in [
+        "-c 3 -k 2 --threads 2 --duration 2s --rate 5.5 --keys 5 --value-bytes 0 --read-ratio 2.5 --zipfian --linearizable",
+        "--workload list --children 7 --extension children-page --beside big-list",
+        "--application tables --scale 2 -c 9",
+        "--workload clickhouse-prod-mix",
+    ] {
+        assert_eq!(adopted("", &identity_of(words)), identity_of(words), "{words}");
+    }
+    let load = identity_of("--read-ratio 3 --keys 5");
+    assert_eq!(identity::differences(&load, &adopted("--read-ratio 10", &load)), ["--read-ratio was 3, and is now 10"]);
+}
+
+#[test]
+fn a_late_generator_spoils_the_figures_that_it_makes_up() {
+    let late = |mean: f64, p99: f64| {
+        let part = |p50: f64| json!({ "p50_us": p50, "p99_us": 10.0 * p50, "mean_us": 2.0 * p50 });
+        let report = json!({
+            "seconds": 1, "ops_per_s": 100, "is_mixed": true, "all": part(100.0), "reads": part(100.0), "writes": part(1e4),
+            "generator_delay_us": mean, "generator_delay": { "p50_us": 1, "p99_us": p99 },
+        });
+        doubts::late_figures(&[Figures::of(&report); 2], &Reports(vec![Some(report)]))
+    };
+    assert_eq!([late(2.0, 9.0), late(9.0, 900.0)], [vec![], vec![Figure::P99, Figure::ReadsP99]]);
+    assert_eq!(late(150.0, 900.0), Figure::ALL);
+}
+
+#[test]
 fn a_keeper_bench_file_is_known_by_its_requests() {
     let folder = tempfile::tempdir().unwrap();
     let identity = |name: &str, comment: &str, weight: u32| {
@@ -106,13 +139,16 @@ fn options_that_do_not_fit_together_are_refused_before_any_connection() {
         ("--noise 3 --measure watchers", "--measure"),
         ("--against b:1 --noise NaN", "0 to 100"),
         ("--against b:1 --rounds 1", "at least 2"),
-        ("--against portless", "--against `portless`"),
+        ("--against b:port", "--against: `b:port`"),
+        ("--sweep --plot f.PNG", "only SVG"),
+        ("--save f -n a -n b", "more --name"),
+        ("--compare f g --save h", "--save"),
         ("--against b:1 --application cleanup --root /a --prepared", "--prepared"),
         ("--save /", "not a regular file"),
         ("--baseline /", "cannot read the baseline"),
     ] {
         // This server cannot even be resolved, so a command that gets that far has another error.
-        let message = parse(&format!("-s none {words}")).and_then(run_command).unwrap_err();
+        let message = parse(&format!("-s none {words}")).and_then(|args| run_command(args, drop)).unwrap_err();
         assert!(message.contains(named), "{words}: {message}");
     }
 }
@@ -130,7 +166,7 @@ fn an_error_names_its_side_and_leaves_the_old_file() {
     let file = folder.path().join("run.json");
     fs::write(&file, "old").unwrap();
     let words = format!("-s {} --against {bad} -c 2 --keys 5 --warmup 0 --save {}", good.address(), file.display());
-    let message = parse(&words).and_then(run_command).unwrap_err();
+    let message = parse(&words).and_then(|args| run_command(args, drop)).unwrap_err();
     assert!(message.starts_with(&format!("{bad}: create")), "{message}");
     assert_eq!((fs::read_to_string(file).unwrap().as_str(), fs::read_dir(&folder).unwrap().count()), ("old", 1));
 }
@@ -169,7 +205,7 @@ fn the_order_of_rounds_is_balanced() {
 #[test]
 fn a_round_without_a_reply_counts_as_very_slow() {
     let figures = Figures::of(&json!({ "seconds": 0.5, "ops_per_s": 0.0, "all": { "count": 0 } }));
-    assert_eq!(figures, Figures { ops_per_s: 2.0, p50_us: 5e5, p99_us: 5e5 });
+    assert_eq!(figures, Figures::pooled(2.0, Percentiles { p50_us: 5e5, p99_us: 5e5 }));
 }
 
 #[test]
@@ -179,8 +215,8 @@ fn a_rising_speed_prolongs_the_warm_up_and_is_warned_of() {
     assert!(!warm_up::has_settled(&speeds(1.01)));
     let warning = |gain, is_open_loop| {
         let round = |speed| match is_open_loop {
-            true => Figures { ops_per_s: 1000.0, p50_us: 1e6 / speed, p99_us: 1.0 },
-            false => Figures { ops_per_s: speed, p50_us: 1.0, p99_us: 1.0 },
+            true => Figures::pooled(1000.0, Percentiles { p50_us: 1e6 / speed, p99_us: 1.0 }),
+            false => Figures::pooled(speed, Percentiles { p50_us: 1.0, p99_us: 1.0 }),
         };
         warm_up::trend_warning("a:1", &Vec::from_iter(speeds(gain).into_iter().map(round)), is_open_loop)
     };

@@ -3,10 +3,11 @@
 use serde::Serialize;
 
 use super::ratio::{self, Ratio};
-use super::rounds::Figures;
+use super::rounds::{Figure, Figures};
+use crate::report::human_micros;
 
-/// The probability that any of the three intervals misses its true ratio. Each interval gets a third (Bonferroni).
-pub(super) const RISK: f64 = 0.05;
+/// The probability that any interval misses its true ratio. The intervals share it equally (Bonferroni).
+const RISK: f64 = 0.05;
 
 /// Whether the rounds of the two sides took turns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,63 +26,114 @@ pub(super) enum Verdict {
     UnequalLoad,
     /// Only for the whole comparison: one figure is better, and another is worse.
     Mixed,
+    /// The measurement was at fault, so its figure says too little about the servers.
+    Inconclusive,
 }
 
 /// The comparison of one figure.
 #[derive(Debug)]
-pub(super) struct Finding {
-    pub ours: f64,
-    pub theirs: f64,
-    pub ratio: Ratio,
+pub struct Finding {
+    pub(super) figure: Figure,
+    pub(super) ours: f64,
+    pub(super) theirs: f64,
+    pub(super) ratio: Ratio,
     /// The noise threshold, as a fraction.
-    pub noise: f64,
-    pub verdict: Verdict,
+    pub(super) noise: f64,
+    pub(super) verdict: Verdict,
 }
 
-/// Compares the rate, p50 and p99. Each side needs at least two rounds.
-pub(super) fn judge(ours: &[Figures], theirs: &[Figures], pairing: Pairing, noise: f64) -> [Finding; 3] {
-    let estimate = if pairing == Pairing::Alternating { Ratio::paired } else { Ratio::between_runs };
-    let find = |read: fn(&Figures) -> f64, noise: f64, [if_higher, if_lower]: [Verdict; 2]| {
-        let [ours, theirs] = [ours, theirs].map(|rounds| Vec::from_iter(rounds.iter().map(read)));
-        let ratio = estimate(&ours, &theirs, RISK / 3.0).expect("two rounds or more");
-        let verdict = match ratio {
-            Ratio { low, .. } if low > 1.0 + noise => if_higher,
-            Ratio { high, .. } if high < 1.0 / (1.0 + noise) => if_lower,
-            _ => Verdict::WithinNoise,
+/// Compares the `figures`. Each side needs them all, in at least two rounds.
+pub(super) fn judge(
+    ours: &[Figures],
+    theirs: &[Figures],
+    figures: &[Figure],
+    pairing: Pairing,
+    noise: f64,
+) -> Vec<Finding> {
+    let find = |&figure: &Figure| {
+        let estimate = match pairing {
+            Pairing::Separate => Ratio::between_runs,
+            Pairing::Alternating if ours.iter().chain(theirs).all(|it| figure.of(it).is_some()) => Ratio::paired,
+            Pairing::Alternating => Ratio::unpaired,
+        };
+        let [ours, theirs] = [ours, theirs].map(|rounds| figure.each(rounds));
+        let ratio = estimate(&ours, &theirs, RISK / figures.len() as f64).expect("two rounds or more");
+        // The tails of two identical processes differ more than their medians.
+        let noise = if figure.is_p99() { 2.0 * noise } else { noise };
+        let (is_higher, is_lower) = (ratio.low > 1.0 + noise, ratio.high < 1.0 / (1.0 + noise));
+        let verdict = match () {
+            () if !is_higher && !is_lower => Verdict::WithinNoise,
+            () if is_higher == (figure == Figure::Rate) => Verdict::Better,
+            () => Verdict::Worse,
         };
         let [ours, theirs] = [ours, theirs].map(|values| ratio::typical(&values).expect("two rounds or more"));
-        Finding { ours, theirs, ratio, noise, verdict }
+        Finding { figure, ours, theirs, ratio, noise, verdict }
     };
-    let rate = find(|it| it.ops_per_s, noise, [Verdict::Better, Verdict::Worse]);
-    let p50 = find(|it| it.p50_us, noise, [Verdict::Worse, Verdict::Better]);
-    // The tails of two identical processes differ more than their medians.
-    let mut p99 = find(|it| it.p99_us, 2.0 * noise, [Verdict::Worse, Verdict::Better]);
+    let mut findings = Vec::from_iter(figures.iter().map(find));
     // In a closed loop the faster side gets more load. That alone can lengthen its tail, for example if it exhausts a
     // virtual machine's quota. Such stalls recur in every round, so trimming does not remove them.
-    if overall([rate.verdict, p99.verdict]) == Verdict::Mixed {
-        p99.verdict = Verdict::UnequalLoad;
+    let rate = findings.iter().find(|it| it.figure == Figure::Rate).map(|it| it.verdict);
+    for tail in findings.iter_mut().filter(|it| it.figure.is_p99()) {
+        if matches!(
+            (rate, tail.verdict),
+            (Some(Verdict::Better), Verdict::Worse) | (Some(Verdict::Worse), Verdict::Better)
+        ) {
+            tail.verdict = Verdict::UnequalLoad;
+        }
     }
-    [rate, p50, p99]
+    findings
 }
 
-pub(super) fn overall<const N: usize>(verdicts: [Verdict; N]) -> Verdict {
-    match (verdicts.contains(&Verdict::Better), verdicts.contains(&Verdict::Worse)) {
+pub(super) fn overall(findings: &[Finding]) -> Verdict {
+    let has = |verdict| findings.iter().any(|it| it.verdict == verdict);
+    match (has(Verdict::Better), has(Verdict::Worse)) {
         (true, true) => Verdict::Mixed,
         (true, false) => Verdict::Better,
         (false, true) => Verdict::Worse,
+        (false, false) if has(Verdict::Inconclusive) => Verdict::Inconclusive,
         (false, false) => Verdict::WithinNoise,
     }
+}
+
+/// The lines of a table with a row for each finding. `names` has the headings of the two sides.
+pub fn table(findings: &[Finding], names: [&str; 2]) -> Vec<String> {
+    let first = findings.iter().map(|it| it.figure.name().len()).max().unwrap_or(0);
+    let ([server, reference], [left, right]) = (names, names.map(|name| name.chars().count().max(10)));
+    let percent = (1.0 - RISK) * 100.0;
+    let row = |Finding { figure, ours, theirs, ratio, verdict, .. }: &Finding| {
+        let show = |value: &f64| if *figure == Figure::Rate { format!("{value:.0}/s") } else { human_micros(*value) };
+        let (name, ours, theirs) = (figure.name(), show(ours), show(theirs));
+        // Show at least two significant digits. Outliers can make the upper bound huge, so print that as "any".
+        let digits = (1.0 - ratio.value.log10().floor()).clamp(2.0, 5.0) as usize;
+        let high = if ratio.high < 1e4 { format!("{:.digits$}", ratio.high) } else { "any".into() };
+        let interval = format!("{:.digits$} to {high}", ratio.low);
+        let words = match verdict {
+            Verdict::Better => "better",
+            Verdict::Worse => "worse",
+            Verdict::UnequalLoad => "not comparable",
+            Verdict::Inconclusive => "inconclusive",
+            Verdict::WithinNoise | Verdict::Mixed => "within the noise",
+        };
+        format!(
+            "  {name:<first$}  {ours:>left$}  {theirs:>right$}  {:>5.digits$}  {interval:<13}  {words}",
+            ratio.value
+        )
+    };
+    let heading = format!("  {:first$}  {server:>left$}  {reference:>right$}  ratio  {percent:.0} % interval", "");
+    [heading].into_iter().chain(findings.iter().map(row)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use ringkeeper_wire::base::SplitMix64;
 
-    use super::super::rounds::alternating;
+    use super::super::rounds::{Percentiles, alternating};
     use super::*;
 
     const ROUNDS: usize = 21;
     const RUNS: u64 = 400;
+    const POOLED: &[Figure] = &[Figure::Rate, Figure::P50, Figure::P99];
+    const ROUND: Figures = Figures { ops_per_s: 1.0, p50_us: 1e6, p99_us: 1e6, reads: None, writes: None };
 
     /// The standard deviations of the logarithm of the speed, and the faults of a simulated machine.
     #[derive(Clone, Copy)]
@@ -116,6 +168,7 @@ mod tests {
                 ops_per_s: 1e4 * speed * scatter(rng, machine.between_rounds) * if is_stalled { 0.8 } else { 1.0 },
                 p50_us: 500.0 / speed * scatter(rng, machine.between_rounds),
                 p99_us: if is_stalled { 2e5 } else { 2000.0 / speed * scatter(rng, 3.0 * machine.between_rounds) },
+                ..ROUND
             });
         }
         sides
@@ -125,7 +178,7 @@ mod tests {
     fn share(expected: Verdict, machine: Machine, gain: f64, pairing: Pairing, noise: f64) -> f64 {
         let is_expected = |seed: &u64| {
             let [ours, theirs] = simulate(*seed, machine, gain);
-            overall(judge(&ours, &theirs, pairing, noise).map(|it| it.verdict)) == expected
+            overall(&judge(&ours, &theirs, POOLED, pairing, noise)) == expected
         };
         (0..RUNS).filter(is_expected).count() as f64 / RUNS as f64
     }
@@ -169,11 +222,14 @@ mod tests {
     }
 
     #[test]
-    fn stalls_on_one_side_move_no_ratio() {
+    fn stalls_on_one_side_move_no_ratio_and_are_reported() {
         let quiet = Machine { between_rounds: 0.01, between_processes: 0.0, stalls: 0.0, drift: 0.0 };
         let [mut ours, theirs] = simulate(1, quiet, 1.0);
-        ours[5..9].fill(Figures { ops_per_s: 1.0, p50_us: 1e6, p99_us: 1e6 });
-        for finding in judge(&ours, &theirs, Pairing::Alternating, 0.05) {
+        ours[5..9].fill(ROUND);
+        let warning = super::super::doubts::stall_warning("a:1", &ours).unwrap();
+        assert!(warning.starts_with("a:1 stalled in 4 of 21 rounds") && warning.ends_with("1.00 s."), "{warning}");
+        assert_eq!(super::super::doubts::stall_warning("b:1", &theirs), None);
+        for finding in judge(&ours, &theirs, POOLED, Pairing::Alternating, 0.05) {
             assert!(finding.ratio.low > 0.9 && finding.ratio.high < 1.1, "{finding:?}");
         }
     }
@@ -181,12 +237,23 @@ mod tests {
     #[test]
     fn a_longer_tail_counts_only_if_its_side_has_not_served_more() {
         let verdicts = |ops_per_s, p50_us| {
-            let ours = [Figures { ops_per_s, p50_us, p99_us: 10_000.0 }; 5];
-            let theirs = [Figures { ops_per_s: 5000.0, p50_us: 3000.0, p99_us: 6000.0 }; 5];
-            judge(&ours, &theirs, Pairing::Alternating, 0.05).map(|it| it.verdict)
+            let ours = [Figures { ops_per_s, p50_us, p99_us: 10_000.0, ..ROUND }; 5];
+            let theirs = [Figures { ops_per_s: 5000.0, p50_us: 3000.0, p99_us: 6000.0, ..ROUND }; 5];
+            let findings = judge(&ours, &theirs, POOLED, Pairing::Alternating, 0.05);
+            ([0, 1, 2].map(|at| findings[at].verdict), overall(&findings))
         };
-        assert_eq!(verdicts(12_000.0, 1000.0), [Verdict::Better, Verdict::Better, Verdict::UnequalLoad]);
-        assert_eq!(verdicts(5000.0, 1000.0), [Verdict::WithinNoise, Verdict::Better, Verdict::Worse]);
-        assert_eq!(overall(verdicts(5000.0, 1000.0)), Verdict::Mixed);
+        use Verdict::*;
+        assert_eq!(verdicts(12_000.0, 1000.0), ([Better, Better, UnequalLoad], Better));
+        assert_eq!(verdicts(5000.0, 1000.0), ([WithinNoise, Better, Worse], Mixed));
+    }
+
+    #[test]
+    fn a_longer_tail_of_the_reads_shows_beside_slow_writes() {
+        let rounds = |p99_us| {
+            let (reads, writes) = (Percentiles { p50_us: 100.0, p99_us }, Percentiles { p50_us: 2e5, p99_us: 2e5 });
+            [Figures { reads: Some(reads), writes: Some(writes), ..ROUND }; 5]
+        };
+        let verdict = |figures| overall(&judge(&rounds(1e5), &rounds(1e4), figures, Pairing::Alternating, 0.05));
+        assert_eq!([POOLED, &Figure::BY_KIND].map(verdict), [Verdict::WithinNoise, Verdict::Worse]);
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn run(side: &mut Side) -> Result<(), String> {
     };
     let (start, mut speeds) = (Instant::now(), Vec::new());
     while start.elapsed() < longest && (start.elapsed() < shortest || !has_settled(&speeds)) {
-        let figures = Figures::of(&side.run_round(ROUND.min(longest), side.args.rate)?);
+        let figures = Figures::of(&side.run_round(0, ROUND.min(longest), side.args.rate)?);
         speeds.push(speed(&figures, side.args.rate.is_some()));
         side.args.progress(&format!("warming up {}, {} s: {figures}", side.name(), start.elapsed().as_secs()));
     }

@@ -9,7 +9,8 @@ use super::yaml::{self, Node};
 
 /// Keys for keeper-bench's output, cleanup and error handling. This generator always reports at the end and removes its
 /// znodes. After an error reply it continues, and fails at the end.
-const IGNORED_KEYS: &[&str] = &["name", "report_delay", "continue_on_error", "use_remove_recursive", "output"];
+const IGNORED_KEYS: &[&str] =
+    &["name", "delay", "report_delay", "continue_on_error", "continue_on_errors", "use_remove_recursive", "output"];
 
 pub(crate) fn parse(text: &str) -> Result<Spec, String> {
     let file = yaml::parse(text)?;
@@ -142,7 +143,9 @@ fn setup_nodes(node: &Node, section: &str) -> Result<Vec<SetupNode>, String> {
 
 fn setup_node(node: &Node) -> Result<SetupNode, String> {
     let (mut name, mut data, mut repeat, mut tag, mut children) = (None, Text::EMPTY, 1, None, Vec::new());
-    for (key, node) in node.pairs("node")? {
+    // `node: NAME` is short for a node that has only a name.
+    let short_form = [("name".to_owned(), node.clone())];
+    for (key, node) in if node.text("node").is_ok() { &short_form } else { node.pairs("node")? } {
         match key.as_str() {
             "name" => name = Some(text(node, key)?),
             "data" => data = text(node, key)?,

@@ -26,7 +26,7 @@ const PROFILE_VARIABLE: &str = "RINGKEEPER_PROFILE";
 const BENCH: &str = "bench";
 /// `tune` works without servers. So it uses servers and profiles only if one of [`MEASURE_FLAGS`] is on its command line.
 const TUNE: &str = "tune";
-const MEASURE_FLAGS: [&str; 5] = ["measure", "duration", "server", "admin", "profile"];
+const MEASURE_FLAGS: [&str; 6] = ["measure", "search", "duration", "server", "admin", "profile"];
 /// The login options. `bench` takes them only from its command line, so that a login in a profile or variable does not
 /// change a measurement.
 const LOGIN_KEYS: [&str; 5] = ["user", "password-file", "login", "keytab", "server-principal"];

@@ -99,6 +99,8 @@ pub(crate) struct Identity {
     pub certificate_problems: Vec<String>,
     /// The settings that affect latency, by key.
     pub tuning: BTreeMap<String, String>,
+    /// The placement of its threads, in words.
+    pub placement: Option<String>,
     pub login_problems: Vec<String>,
     /// The unique id and the display name of the server's ensemble.
     pub ensemble: Provenance,
@@ -170,6 +172,7 @@ impl Identity {
             client_port: port(&answer[if is_tls { "secure_client_port" } else { "client_port" }]),
             admin_ports: admin_ports.filter_map(admin_port).collect(),
             version: text(&answer["version"]),
+            placement: text(&answer["placement"]),
             zxid: text(&answer["zxid"]),
             jute_maxbuffer: answer["jute_maxbuffer"].as_u64(),
             no_quorum_reason: text(&answer["no_quorum_reason"]),

@@ -68,7 +68,7 @@ use installation::Installation;
 
 use crate::error::Outcome;
 pub use job::run_as_guard;
-pub(crate) use signals::with_interrupt_message;
+pub(crate) use signals::{with_interrupt_message, with_orderly_interrupt};
 pub use zkcli_hints::with_zkcli_hint;
 
 /// Runs the given command. Without one, reads commands from the prompt or from standard input.

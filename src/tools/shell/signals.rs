@@ -89,15 +89,40 @@ pub(crate) fn check() -> Outcome {
 
 /// Runs `work`. If a signal terminates the process meanwhile, first prints `unfinished_state`.
 pub(crate) fn with_interrupt_message<T>(unfinished_state: &str, work: impl FnOnce() -> T) -> T {
+    with_signal_handler(|signal| die_of(signal, unfinished_state), work)
+}
+
+/// Runs `work`. The first signal calls `request_end`, and is returned. A second signal terminates the process, after
+/// printing `unfinished_state`.
+pub(crate) fn with_orderly_interrupt<T>(
+    request_end: impl Fn() + Send,
+    unfinished_state: impl Fn() -> String + Send,
+    work: impl FnOnce() -> T,
+) -> (T, Option<c_int>) {
+    let mut first = None;
+    let first_signal = &mut first;
+    let on_signal = move |signal| {
+        if first_signal.replace(signal).is_some() {
+            die_of(signal, &unfinished_state());
+        }
+        super::output::note("ringkeeper: interrupted; reporting and cleaning up. Interrupt again to stop at once");
+        request_end();
+    };
+    (with_signal_handler(on_signal, work), first)
+}
+
+fn die_of(signal: c_int, unfinished_state: &str) {
+    super::output::note(&format!("ringkeeper: interrupted; {unfinished_state}"));
+    let _ = signal_hook::low_level::emulate_default_handler(signal);
+}
+
+fn with_signal_handler<T>(mut on_signal: impl FnMut(c_int) + Send, work: impl FnOnce() -> T) -> T {
     let _signal_guard = SignalGuard::all();
     std::thread::scope(|scope| {
         let (_working, ended) = channel::<()>();
         scope.spawn(move || {
             while ended.recv_timeout(4 * POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if let Some(signal) = take() {
-                    super::output::note(&format!("ringkeeper: interrupted; {unfinished_state}"));
-                    let _ = signal_hook::low_level::emulate_default_handler(signal);
-                }
+                take().into_iter().for_each(&mut on_signal);
             }
         });
         work()

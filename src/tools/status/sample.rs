@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use ringkeeper_client::at_once;
 use ringkeeper_client::{Error, Options};
 use ringkeeper_remote::ConnectArgs;
-use ringkeeper_remote::http::{Sender, Transfer};
+use ringkeeper_remote::http::{self, Sender, Transfer};
 use ringkeeper_sys::layout::OURS;
 use ringkeeper_wire::base::PeerAddress;
 
 use super::ask::{self, with_hard_timeout};
 use super::observe::{Admin, Server, observe};
-use crate::admin::{AdminAddress, Identity};
+use crate::admin::{AdminAddress, AdminPorts, Identity};
 use crate::operate::roll::{APACHE, release};
 use crate::operate::with_progress;
 use crate::shell::text::sanitize;
@@ -34,6 +34,28 @@ pub(crate) struct SampleArgs {
 
     #[command(flatten)]
     connect: ConnectArgs,
+}
+
+impl SampleArgs {
+    /// The options for a session on the one member that is named, with its admin port and what it says there.
+    pub(crate) fn one_member(&self) -> Result<(Options, AdminAddress, Identity), String> {
+        let options = self.connect.options()?;
+        let ports = AdminPorts::new(&options, self.admin.as_deref())?;
+        let [admin] = &ports.addresses[..] else {
+            return Err("a search is for one member; name its admin port with --admin HOST:PORT".to_owned());
+        };
+        let identity = ports.identify(&options, admin).map_err(|why| format!("{why}. {}", crate::OPEN_ADMIN_PORT))?;
+        let port = identity.client_port.ok_or_else(|| {
+            format!("{admin} names no client port of this kind; for a TLS port, give --trust-store, and otherwise leave it out")
+        })?;
+        // A named server may be known to its certificate by another name than its admin port is.
+        let named = options.servers.iter().filter(|it| self.server_is_named && it.port == port);
+        let server = match Vec::from_iter(named)[..] {
+            [only] if ports.is_guess || http::is_on_this_host(only) && http::is_on_this_host(&admin.at) => only.clone(),
+            _ => PeerAddress { port, ..admin.at.clone() },
+        };
+        Ok((options.at(&server), admin.clone(), identity))
+    }
 }
 
 pub(crate) struct Sampled {

@@ -1,6 +1,7 @@
 //! The host changes that `tune` recommends. Each rule checks the current state, and skips a change that is already
 //! made.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use ringkeeper_config::thread_plan::ThreadPlan;
@@ -62,14 +63,18 @@ impl Changes {
     }
 
     fn disk(&mut self, host: &Host) {
-        let Some(Device { name, .. }) = &host.disk else { return };
-        let queue = |file| host.root.text(&format!("/sys/block/{name}/queue/{file}"));
-        // The kernel shows the active I/O scheduler in brackets.
-        let has_scheduler = queue("scheduler").contains('[') && !queue("scheduler").contains("[none]");
-        let family = ["nvme", "sd", "vd", "xvd", "mmcblk"].into_iter().find(|it| name.starts_with(it));
-        let pattern = family.map_or_else(|| name.clone(), |family| format!("{family}*"));
-        let why = "A scheduler only delays the syncs of a disk that does not rotate. Its name can change, so the rule covers all such disks.";
-        self.add(has_scheduler && queue("rotational") == "0", lasting::no_scheduler(&pattern), why);
+        let needs_rule = |name: &&String| {
+            let queue = |file| host.root.text(&format!("/sys/block/{name}/queue/{file}"));
+            // The kernel shows the active I/O scheduler in brackets.
+            queue("scheduler").contains('[') && !queue("scheduler").contains("[none]") && queue("rotational") == "0"
+        };
+        let pattern = |name: &String| {
+            let family = ["nvme", "sd", "vd", "xvd", "mmcblk"].into_iter().find(|it| name.starts_with(it));
+            family.map_or_else(|| name.clone(), |family| format!("{family}*"))
+        };
+        let patterns = BTreeSet::from_iter(host.disk.iter().flat_map(|it| &it.names).filter(needs_rule).map(pattern));
+        let why = "A scheduler only delays the fsyncs of a disk that does not rotate. Its name can change, so the rule covers all such disks.";
+        self.add(!patterns.is_empty(), lasting::no_scheduler(&Vec::from_iter(patterns)), why);
     }
 
     fn cpus(&mut self, host: &Host, plan: &ThreadPlan) {
@@ -79,10 +84,8 @@ impl Changes {
         let executors = plan.executors.cores.iter().filter_map(|core| core.cpu);
         let critical_cpus = CpuSet::from_iter(executors.chain(helpers.journal.as_slice().iter().copied()));
         let all = CpuSet::from_iter([critical_cpus.as_slice(), helpers.background.as_slice()].concat());
-        let of_unit = host.unit.get("CPUAffinity").and_then(|it| it.replace(' ', ",").parse::<CpuSet>().ok());
-        let affinity = of_unit.as_ref().filter(|it| !it.is_empty()).unwrap_or(&host.affinity);
         let why = "The server starts only if its CPU affinity includes the CPUs of its settings. Without systemd, use taskset.";
-        let is_lacking = all.as_slice().iter().any(|cpu| !affinity.contains(*cpu));
+        let is_lacking = all.as_slice().iter().any(|cpu| !host.affinity.contains(*cpu));
         self.add(is_lacking, lasting::drop_in("affinity", &[&format!("CPUAffinity={all}")]), why);
         // Include CPUs that already use `performance`, because this script replaces that of an earlier report.
         let governed = Vec::from_iter(critical_cpus.as_slice().iter().filter(|cpu| !host.governor(**cpu).is_empty()));

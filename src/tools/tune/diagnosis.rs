@@ -22,13 +22,15 @@ const FAR: f64 = 0.5;
 const TURNS_WAITED: f64 = 3.0;
 const BUSY: f64 = 0.7;
 const WITHOUT_CPU: f64 = 0.1;
+/// A quota stops a server for tens of milliseconds at a time, so a small share of the time already hurts.
+const THROTTLED: f64 = 0.02;
 const SLOW_WAKE_UP: f64 = 0.1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Cause {
     /// Writes wait for these servers' journals.
     SlowDisk,
-    /// Followers wait for the commit message of a distant leader. The servers are the voters without early commit.
+    /// Followers wait for the commit message of a distant leader. The servers have turned early commit off.
     LateCommit,
     /// This follower's clients write more than the distant leader's.
     LeaderFarFromWriters,
@@ -36,6 +38,8 @@ pub(super) enum Cause {
     FarQuorum,
     /// These servers are far from a leader that has its quorum nearby.
     FarMember,
+    /// These servers use up their CPU quota.
+    Throttled,
     SharedCpu,
     BusyShards,
     UnevenShards,
@@ -196,16 +200,16 @@ impl<'a> Diagnosis<'a> {
         let can_commit_early = quorum.listed.len() == 3
             && member.role == Role::Follower
             && own_trip > 0.0
-            && member.number("observerMasterPort") == 0
+            && quorum.listed.iter().all(|it| it.number("observerMasterPort") == 0)
+            && leader.round_trips.len() < 3
             && leader.stages_are_known();
-        let is_set = |it: &Member| it.setting_is(EARLY_COMMIT_KEY, true);
+        let is_off = |it: &&&Member| it.setting_is(EARLY_COMMIT_KEY, false);
         // A write that takes only one trip has nothing to gain from early commit, whatever the settings are.
         let takes_one_trip = writes.stage(Stage::Quorum) < own_trip + quorum_trip / 2.0;
-        let commits_early = can_commit_early && (is_set(member) && is_set(leader) || takes_one_trip);
+        let commits_early = can_commit_early && (!quorum.listed.iter().any(|it| is_off(&it)) || takes_one_trip);
         let mut has_remedy = can_commit_early && !commits_early;
         if has_remedy {
-            let lacking = quorum.listed.iter().filter(|it| !is_set(it) && it.stages_are_known());
-            lacking.for_each(|it| self.add(Cause::LateCommit, it, weight));
+            quorum.listed.iter().filter(is_off).for_each(|it| self.add(Cause::LateCommit, it, weight));
         }
         let busiest = quorum.listed.iter().max_by(|a, b| a.write_count().total_cmp(&b.write_count()));
         // The factor 1.5 avoids advice to move the leadership back and forth under an even load.
@@ -225,7 +229,7 @@ impl<'a> Diagnosis<'a> {
 
     fn other_stages(&mut self, member: &'a Member, writes: &Writes) {
         // Waiting for a CPU lengthens every stage, so a long stage then does not point to its usual cause.
-        if self.names(Cause::SharedCpu, member) {
+        if self.names(Cause::SharedCpu, member) || self.names(Cause::Throttled, member) {
             return;
         }
         for (stage, cause) in [(Stage::Judge, Cause::LargeWrites), (Stage::Send, Cause::SlowClients)] {
@@ -235,7 +239,7 @@ impl<'a> Diagnosis<'a> {
         }
         let between_threads = (writes.stage(Stage::Queue) + writes.stage(Stage::Apply)) / writes.mean();
         let wakes_slowly = |it: &Executor| it.mailbox_wait >= SLOW_WAKE_UP && it.busy < BUSY / 2.0;
-        let may_spin = member.number(SPIN_KEY) == 0 && !member.setting_is("ringkeeper.pin", false);
+        let may_spin = member.number(SPIN_KEY) == 0 && member.is_pinned && member.quota.is_none();
         if between_threads >= SHARE_MIN && member.executors.iter().any(wakes_slowly) && may_spin {
             self.add(Cause::SlowWakeUps, member, between_threads);
         }
@@ -244,6 +248,10 @@ impl<'a> Diagnosis<'a> {
     /// These rules need no writes, because reads alone can saturate a shard.
     fn executors(&mut self, member: &'a Member) {
         let without_cpu = member.executors.iter().map(|it| it.without_cpu).fold(0.0, f64::max);
+        if member.throttled >= THROTTLED {
+            // A throttled thread also counts as waiting for a CPU, and as busy.
+            return self.add(Cause::Throttled, member, member.throttled.max(without_cpu));
+        }
         if without_cpu >= WITHOUT_CPU {
             self.add(Cause::SharedCpu, member, without_cpu);
         }

@@ -52,7 +52,9 @@ fn measurements(text: &mut Fragment, member: &Member, quorum: &Quorum<'_>) {
     let mut facts = vec![format!("{:.0} writes", member.write_count())];
     facts.extend(member.read.map(|it| format!("a read takes {}", time(it))));
     facts.extend(
-        member.sync.map(|it| format!("a sync takes {}", if it < 1.0 { "about 1 ms or less".into() } else { time(it) })),
+        member
+            .sync
+            .map(|it| format!("an fsync takes {}", if it < 1.0 { "about 1 ms or less".into() } else { time(it) })),
     );
     facts.extend(quorum.round_trip(member).map(|it| format!("a round trip to the leader takes {}", time(it))));
     text.item(format!("server {} ({role}): {}", member.name, facts.join(", ")));

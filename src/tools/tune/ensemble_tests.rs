@@ -16,6 +16,7 @@ fn voters(count: usize) -> Vec<Member> {
         role: if id == 1 { Role::Leader } else { Role::Follower },
         settings: BTreeMap::from([("dataDir".into(), "/data".into())]),
         sync: Some(0.0),
+        is_pinned: true,
         executors: ["replica", "shard0", "shard1"].map(executor).into(),
         ..Member::default()
     };
@@ -100,14 +101,14 @@ fn a_journal_that_is_already_apart_needs_a_faster_disk() {
 }
 
 #[test]
-fn early_commit_is_advised_where_it_saves_a_trip_and_is_not_set() {
+fn early_commit_is_advised_where_it_saves_a_trip_and_is_turned_off() {
     let mut all = apart(&[10.0, 10.0]);
     (all[0].writes, all[1].writes) = (writes(400.0, 0.2, 10.0), writes(200.0, 0.2, 20.0));
-    assert_eq!(causes(&all), ["LateCommit 1 2 3", "FarQuorum 1"]);
-    set(&mut all[1], EARLY_COMMIT_KEY, "true");
-    assert_eq!(causes(&all)[0], "LateCommit 1 3");
-    set(&mut all[0], EARLY_COMMIT_KEY, "true");
     assert_eq!(causes(&all), ["FarQuorum 1"]);
+    set(&mut all[2], EARLY_COMMIT_KEY, "false");
+    assert_eq!(causes(&all), ["LateCommit 3", "FarQuorum 1"]);
+    all[0].round_trips.insert("4".into(), 10.0);
+    assert_eq!(causes(&all), ["FarQuorum 1"], "an observer stops early commit anyway");
 
     let mut unreadable = apart(&[10.0, 10.0]);
     unreadable[1].writes = writes(200.0, 0.2, 10.3);
@@ -207,6 +208,18 @@ fn only_the_time_between_the_scrapes_counts() {
     assert!(gap("ringkeeper_is_leader 0", "ringkeeper_is_leader 1").contains("changed its role"));
     assert!(gap("", "ringkeeper_has_leader 0").contains("no leader"));
     assert!(scraped(&page(9000, 100, 50.0, 7.0), &page(11_000, 4, 1.0, 8.0)).gap.unwrap().contains("srst"));
+}
+
+#[test]
+fn a_used_up_quota_is_named_and_only_pinned_threads_are_set_free() {
+    let mut one = voters(1);
+    one[0].executors[0].without_cpu = 0.6;
+    assert!(report(&one).contains("ringkeeper.pin=false") && report(&one).contains("tune --search"));
+    (one[0].is_pinned, one[0].quota) = (false, Some(0.1));
+    assert!(causes(&one) == ["SharedCpu 1"] && !report(&one).contains("ringkeeper.pin"));
+    one[0].throttled = 0.8;
+    assert_eq!(causes(&one), ["Throttled 1"]);
+    assert!(report(&one).contains("throttled 80 % of the time; its quota is 0.10 CPUs"));
 }
 
 #[test]

@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use ringkeeper_config::thread_plan::named_cpus;
 use ringkeeper_config::topology::{Topology, listed};
-use ringkeeper_config::{CpuSet, Outside};
+use ringkeeper_config::{Config, CpuSet, Outside};
 
 /// The directory that contains `sys` and `proc`. It is `/`, except in tests.
 pub(super) struct Root(pub PathBuf);
@@ -69,7 +70,8 @@ pub(super) enum IrqList {
 
 /// A network card or a disk.
 pub(super) struct Device {
-    pub name: String,
+    /// The kernel's name of each physical device.
+    pub names: Vec<String>,
     /// The NUMA node.
     pub node: Option<usize>,
     /// Each interrupt number, with the CPUs that may handle it.
@@ -81,7 +83,7 @@ impl Device {
     /// Merges all physical devices under a partition, volume, bond or VLAN into one `Device`.
     fn read(root: &Root, link: &Path) -> Option<Device> {
         physical_devices(link).iter().filter_map(|folder| Device::read_one(root, folder)).reduce(|mut all, next| {
-            all.name += &format!(" + {}", next.name);
+            all.names.extend(next.names);
             all.node = all.node.filter(|node| next.node == Some(*node));
             all.interrupts
                 .extend(Vec::from_iter(next.interrupts.into_iter().filter(|it| !all.interrupts.contains(it))));
@@ -108,7 +110,7 @@ impl Device {
         }
         let with_cpus = |number| (number, listed(root, &format!("/proc/irq/{number}/smp_affinity_list")));
         Some(Device {
-            name: folder.file_name()?.to_str()?.to_owned(),
+            names: vec![folder.file_name()?.to_str()?.to_owned()],
             node: folder.ancestors().find_map(|it| text(&it.join("numa_node")).parse().ok()),
             interrupts: numbers.into_iter().map(with_cpus).filter(|(_, cpus)| !cpus.is_empty()).collect(),
             irq_lists,
@@ -118,15 +120,15 @@ impl Device {
     fn describe(&self) -> String {
         let node = self.node.map(|node| format!(" on node {node}")).unwrap_or_default();
         match CpuSet::from_iter(self.interrupts.iter().flat_map(|(_, cpus)| cpus.as_slice()).copied()) {
-            cpus if cpus.is_empty() => format!("{}{node}, whose interrupts are not known", self.name),
-            cpus => format!("{}{node}, with interrupts on CPUs {cpus}", self.name),
+            cpus if cpus.is_empty() => format!("{}{node}, whose interrupts are not known", self.names.join(" + ")),
+            cpus => format!("{}{node}, with interrupts on CPUs {cpus}", self.names.join(" + ")),
         }
     }
 }
 
 pub(super) struct Host {
     pub root: Root,
-    /// The CPU affinity of this process.
+    /// The CPU affinity with which the server starts: that of its unit, or else of this process.
     pub affinity: CpuSet,
     /// The CPUs of `affinity`, plus the isolated CPUs that a server could be given.
     pub topology: Topology,
@@ -170,6 +172,41 @@ impl Host {
         })
     }
 
+    /// Plans within the CPUs and the quota of the server's unit, in place of those of this process. A CPU beyond the
+    /// unit's affinity counts only if a setting names it, or if it is isolated and the unit sets no affinity.
+    pub(super) fn take_unit(&mut self, unit: BTreeMap<String, String>, config: &Config) {
+        self.unit = unit;
+        if self.unit.is_empty() {
+            return;
+        }
+        let [online, isolated] =
+            ["online", "isolated"].map(|it| listed(&self.root, &format!("/sys/devices/system/cpu/{it}")));
+        let (affinity, cpuset) = (self.unit_cpus("CPUAffinity"), self.cpuset_of_unit());
+        let allowed =
+            || online.as_slice().iter().copied().filter(|cpu| cpuset.as_ref().is_none_or(|it| it.contains(*cpu)));
+        let starts_on = |cpu: &usize| match &affinity {
+            Some(affinity) => affinity.contains(*cpu),
+            None => self.unit_cpus("AllowedCPUs").is_some() || !isolated.contains(*cpu),
+        };
+        let (named, at_start) = (named_cpus(config), CpuSet::from_iter(allowed().filter(starts_on)));
+        if at_start.is_empty() {
+            return;
+        }
+        let usable = allowed().filter(|cpu| affinity.is_none() || at_start.contains(*cpu) || named.contains(*cpu));
+        let quota = self.unit.get("CPUQuotaPerSecUSec").and_then(|it| seconds_of_time_span(it));
+        self.topology = Topology { quota, ..Topology::read(&Vec::from_iter(usable), &self.root) };
+        (self.affinity, self.is_confined) = (at_start, false);
+    }
+
+    fn unit_cpus(&self, key: &str) -> Option<CpuSet> {
+        self.unit.get(key)?.replace(' ', ",").parse::<CpuSet>().ok().filter(|cpus| !cpus.is_empty())
+    }
+
+    /// The CPUs beyond which no affinity reaches. Only a running unit shows the limit of its slice too.
+    pub(super) fn cpuset_of_unit(&self) -> Option<CpuSet> {
+        self.unit_cpus("EffectiveCPUs").or_else(|| self.unit_cpus("AllowedCPUs"))
+    }
+
     /// Whether two block devices, each as `MAJOR:MINOR`, have a physical disk in common.
     pub(super) fn share_a_disk(&self, devices: [&str; 2]) -> bool {
         let [one, other] = devices.map(|it| physical_devices(&self.root.path(format!("/sys/dev/block/{it}"))));
@@ -205,4 +242,15 @@ impl Host {
         }
         facts
     }
+}
+
+/// Reads a time span of systemd, such as `1s 500ms` or `2.500000s`. `None` for `infinity`.
+fn seconds_of_time_span(text: &str) -> Option<f64> {
+    let part = |part: &str| {
+        let (number, unit) = part.split_at(part.find(char::is_alphabetic)?);
+        let (_, factor) =
+            [("us", 1e-6), ("ms", 1e-3), ("s", 1.0), ("min", 60.0)].into_iter().find(|it| it.0 == unit)?;
+        Some(number.parse::<f64>().ok()? * factor)
+    };
+    text.split(' ').map(part).sum()
 }

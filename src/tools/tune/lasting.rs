@@ -5,7 +5,8 @@
 pub(super) const DROP_INS: &str = "/etc/systemd/system/ringkeeper.service.d";
 
 fn file(path: &str, lines: &[&str], then: &[&str]) -> Vec<String> {
-    let install = format!("install -D -m 644 /dev/stdin {path} <<'END'");
+    let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+    let install = format!("umask 022 && mkdir -p {folder} && cat > {path} <<'END'");
     [&[&*install], lines, &["END"], then].concat().into_iter().map(str::to_owned).collect()
 }
 
@@ -20,12 +21,14 @@ pub(super) fn sysfs_value(name: &str, target: &str, value: &str) -> Vec<String> 
     file(&path, &[&format!("w {target} - - - - {value}")], &[&format!("systemd-tmpfiles --create {path}")])
 }
 
-/// For each disk whose name matches `pattern`, and that does not rotate.
-pub(super) fn no_scheduler(pattern: &str) -> Vec<String> {
+/// For each disk whose name matches one of the `patterns`, and that does not rotate.
+pub(super) fn no_scheduler(patterns: &[String]) -> Vec<String> {
+    let pattern = patterns.join("|");
     let rule = format!(
         r#"ACTION=="add|change", SUBSYSTEM=="block", KERNEL=="{pattern}", ATTR{{queue/rotational}}=="0", ATTR{{queue/scheduler}}="none""#
     );
-    let trigger = format!("udevadm trigger --subsystem-match=block --sysname-match='{pattern}'");
+    let matches = String::from_iter(patterns.iter().map(|it| format!(" --sysname-match='{it}'")));
+    let trigger = format!("udevadm trigger --subsystem-match=block{matches}");
     file("/etc/udev/rules.d/90-ringkeeper-scheduler.rules", &[&rule], &["udevadm control --reload", &trigger])
 }
 

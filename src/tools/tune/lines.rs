@@ -3,7 +3,7 @@
 //! Unlike a server's default placement, the recommendation considers the NUMA node of the network card and the disk. It
 //! also uses isolated CPUs outside the current affinity. A setting that the operator has chosen stays if it works.
 
-use ringkeeper_config::thread_plan::{BACKGROUND_KEY, JOURNAL_KEY, ThreadPlan, names_cpus};
+use ringkeeper_config::thread_plan::{BACKGROUND_KEY, JOURNAL_KEY, ThreadPlan, named_cpus, names_cpus};
 use ringkeeper_config::{Config, ConfigError, CpuSet};
 
 use super::host::Host;
@@ -53,7 +53,13 @@ pub(super) fn advise(host: &Host, config: &Config) -> Result<Advice, ConfigError
         ));
     }
     if let Err(error) = &present {
-        advice.remarks.push(format!("The thread placement in zoo.cfg does not fit this process: {error}"));
+        let is_beyond = |cpuset: &CpuSet| named_cpus(config).as_slice().iter().any(|cpu| !cpuset.contains(*cpu));
+        advice.remarks.push(match host.cpuset_of_unit().filter(is_beyond) {
+            Some(cpuset) => format!(
+                "zoo.cfg names a CPU outside {cpuset}, the cpuset of the server's unit. Only AllowedCPUs= can widen that."
+            ),
+            None => format!("The thread placement in zoo.cfg does not fit the server's CPUs: {error}"),
+        });
     }
     match wanted {
         None if is_lent => advice.remarks.push(
@@ -75,8 +81,7 @@ pub(super) fn advise(host: &Host, config: &Config) -> Result<Advice, ConfigError
             (advice.lines, advice.plan) = (cpu_lines(host, config, &wanted, present_cpus.as_ref()), Some(best));
         }
     }
-    let is_spin_chosen = config.effective.iter().any(|it| it.key == SPIN_KEY && it.place.is_some());
-    if !is_spin_chosen && advice.plan.as_ref().is_some_and(|plan| may_spin(host, plan)) {
+    if !config.is_set(SPIN_KEY) && advice.plan.as_ref().is_some_and(|plan| may_spin(host, plan)) {
         let why = "The executors' CPUs are isolated, so spinning before a sleep delays no other thread.";
         advice.lines.push(Line { key: SPIN_KEY, value: SPIN_US.to_string(), why });
     }
@@ -136,7 +141,8 @@ fn cpus_of(plan: &ThreadPlan) -> Option<Cpus> {
 fn may_spin(host: &Host, plan: &ThreadPlan) -> bool {
     let Some([replication, shards, journal, _]) = cpus_of(plan) else { return false };
     let is_isolated = |cpu: &usize| host.topology.get(*cpu).is_some_and(|it| it.is_isolated);
-    replication.as_slice().iter().all(|cpu| is_isolated(cpu) && !journal.contains(*cpu))
+    host.topology.quota.is_none()
+        && replication.as_slice().iter().all(|cpu| is_isolated(cpu) && !journal.contains(*cpu))
         && shards.as_slice().iter().all(is_isolated)
 }
 

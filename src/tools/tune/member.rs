@@ -94,6 +94,13 @@ pub(super) struct Member {
     /// The mean time of a journal sync. The server rounds each one down to whole milliseconds.
     pub sync: Option<f64>,
     pub executors: Vec<Executor>,
+    pub is_pinned: bool,
+    /// The number of CPUs in its affinity mask, if it exports that.
+    pub cpus: Option<f64>,
+    /// Its CPU quota, in CPUs.
+    pub quota: Option<f64>,
+    /// The fraction of the time for which the quota has stopped it.
+    pub throttled: f64,
     /// On the leader: the round trip to each connected member, by name.
     pub round_trips: BTreeMap<String, f64>,
 }
@@ -131,6 +138,7 @@ impl Member {
         {
             return Err("restarted during the measurement".to_owned());
         }
+        // Only release 0.7 lets `srst` reset these.
         if ["readlatency_count", "updatelatency_count"].iter().any(|it| after.get(it) < before.get(it)) {
             return Err("had its counters reset by `srst` during the measurement".to_owned());
         }
@@ -140,6 +148,11 @@ impl Member {
         if self.role == Role::Follower && after.get("ringkeeper_is_leader") == Some(1.0) {
             self.role = Role::Leader;
         }
+        self.is_pinned =
+            after.get("ringkeeper_pinned").map_or(!self.setting_is("ringkeeper.pin", false), |it| it > 0.0);
+        (self.cpus, self.quota) =
+            (after.get("ringkeeper_cpus"), after.get("ringkeeper_cpu_quota").filter(|it| *it > 0.0));
+        self.throttled = (interval.growth("ringkeeper_cpu_throttled_seconds_total").unwrap_or(0.0) / seconds).min(1.0);
         self.sync = interval.mean("fsynctime", "");
         // Each of the two scrapes has a round trip to each member. Take the shorter one, which includes less queueing.
         let earlier = BTreeMap::from_iter(before.by_label("ringkeeper_round_trip_seconds", "server"));

@@ -34,7 +34,7 @@ pub(super) struct Interval<'a> {
 }
 
 impl Interval<'_> {
-    /// How much a counter has grown. `None` if the server lacks it, or `srst` has reset it.
+    /// How much a counter has grown. `None` if the server lacks it, or if it has fallen.
     pub(super) fn growth(&self, series: &str) -> Option<f64> {
         // A series may be left out until it has a value.
         Some(self.after.get(series)? - self.before.get(series).unwrap_or(0.0)).filter(|it| *it >= 0.0)

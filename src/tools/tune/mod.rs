@@ -1,4 +1,5 @@
-//! `ringkeeper tune`: recommends settings and host changes for low latency. It changes nothing.
+//! `ringkeeper tune`: recommends settings and host changes for low latency. Only `--search` changes anything,
+//! and only while it runs.
 //!
 //! ```text
 //! this host                                     a running ensemble
@@ -7,6 +8,7 @@
 //! lines.rs    the lines for zoo.cfg             diagnosis.rs  what delays the requests
 //! changes.rs  the changes to the host           remedies.rs   the change for each cause, and its price
 //! lasting.rs  makes them survive a reboot       ensemble.rs   the report
+//!                                               search.rs     tries placements on a member
 //!
 //! journal_move.rs  the steps to another disk    fragment.rs   keeps the output valid as a part of zoo.cfg
 //! ```
@@ -24,6 +26,7 @@ mod lines;
 mod member;
 mod metrics;
 mod remedies;
+mod search;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -54,9 +57,18 @@ pub struct TuneArgs {
     #[arg(long)]
     measure: bool,
 
-    /// How long to measure, like 10s or 2m.
-    #[arg(long, default_value = "5s", value_parser = ringkeeper_remote::time_flags::timeout, value_name = "TIME")]
-    duration: Duration,
+    /// Try other placements of one running member's threads, and print the best as lines for zoo.cfg. Needs the same
+    /// rights as a restore.
+    #[arg(long, conflicts_with_all = ["zoo_cfg", "interface"])]
+    search: bool,
+
+    /// Search without asking first.
+    #[arg(long, short = 'y', requires = "search")]
+    yes: bool,
+
+    /// How long to measure, like 10s or 2m [default: 5s, or 500ms for each round of a search].
+    #[arg(long, value_parser = ringkeeper_remote::time_flags::timeout, value_name = "TIME")]
+    duration: Option<Duration>,
 
     #[command(flatten)]
     servers: SampleArgs,
@@ -75,6 +87,9 @@ impl TuneArgs {
 
 /// Prints the report. If a part cannot be measured, fails after printing the rest.
 pub fn run(args: &TuneArgs, config: &Config) -> Outcome {
+    if args.search {
+        return search::run(&args.servers, args.duration.unwrap_or(search::ROUND_DEFAULT), args.yes);
+    }
     // The servers come first, because timing the disk delays their syncs.
     let measured = if args.measure { advise_ensemble(args) } else { Ok(()) };
     let examines_host = !args.measure || args.zoo_cfg.is_some() || args.interface.is_some();
@@ -83,8 +98,9 @@ pub fn run(args: &TuneArgs, config: &Config) -> Outcome {
 }
 
 fn advise_ensemble(args: &TuneArgs) -> Outcome {
-    let members = Vec::from_iter(sample(&args.servers, args.duration)?.into_iter().map(member::Member::of));
-    out!("{}", ensemble::report(&members, args.duration));
+    let duration = args.duration.unwrap_or(Duration::from_secs(5));
+    let members = Vec::from_iter(sample(&args.servers, duration)?.into_iter().map(member::Member::of));
+    out!("{}", ensemble::report(&members, duration));
     match members.iter().any(|it| it.stages_are_known()) {
         true => Ok(()),
         false => Err("no server could be measured; the report says why".into()),
@@ -98,14 +114,14 @@ fn advise_host(args: &TuneArgs, config: &Config) -> Outcome {
     host.snapshots_share_journal_disk =
         nearest_existing_dir(&config.journal.data_dir).is_ok_and(|(_, disk)| host.share_a_disk([&disk, &journal_disk]));
     host.zoo_cfg = args.zoo_cfg.as_ref().and_then(|file| std::path::absolute(file).ok());
-    host.unit = args.zoo_cfg.as_deref().map(crate::service::unit_properties).unwrap_or_default();
+    host.take_unit(args.zoo_cfg.as_deref().map(crate::service::unit_properties).unwrap_or_default(), config);
     let latency = sync::measure(&folder);
     let mut text = report(&host, config, latency.as_ref().ok())?;
     if !args.measure {
         text.paragraph("To find what delays the requests of running servers, add --measure, --server or --admin.");
     }
     out!("{text}");
-    latency.map(drop).map_err(|error| format!("cannot measure syncs in {}: {error}", folder.display()).into())
+    latency.map(drop).map_err(|error| format!("cannot measure fsyncs in {}: {error}", folder.display()).into())
 }
 
 /// The directory or the nearest one above it that exists, and its device as `MAJOR:MINOR`.

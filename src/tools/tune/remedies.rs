@@ -35,8 +35,9 @@ pub(super) fn describe(text: &mut Fragment, finding: &Finding<'_>, members: &[Me
                 "Change: let the followers commit early. Set this on {who}, and restart one at a time."
             ));
             text.item(format!("{EARLY_COMMIT_KEY}=true"));
-            text.sentence("Price: another session that reads without sync gets an old value more often.");
-            text.sentence("Check your clients first; see `ringkeeper help layout`.");
+            text.sentence(
+                "Price: a restart. Every member must run ringkeeper 0.8 or later; see `ringkeeper help layout`.",
+            );
         }
         Cause::LeaderFarFromWriters => move_leader(text, servers[0], members, &quorum),
         Cause::FarQuorum => {
@@ -59,6 +60,7 @@ pub(super) fn describe(text: &mut Fragment, finding: &Finding<'_>, members: &[Me
             );
             text.sentence("Price: a change to where or how those clients run.");
         }
+        Cause::Throttled => throttled(text, servers),
         Cause::SharedCpu => shared_cpu(text, servers),
         Cause::BusyShards => busy_shards(text, servers),
         Cause::UnevenShards => {
@@ -80,9 +82,7 @@ pub(super) fn describe(text: &mut Fragment, finding: &Finding<'_>, members: &[Me
         Cause::SlowWakeUps => {
             text.paragraph(format!("Slow wake-ups: on {who}, messages wait for threads that are mostly idle."));
             executors(text, servers, |it| Some(format!("lets messages wait {}", time(it.mailbox_wait))));
-            text.sentence(
-                "Change: let idle threads poll before they sleep. Set this there, and restart one server at a time.",
-            );
+            text.sentence("Change: let idle threads poll before they sleep. Set this there, and send SIGHUP.");
             text.item(format!("{SPIN_KEY}={SPIN_US}"));
             text.sentence("Price: CPU time and power. It does harm if other threads need the same CPUs.");
         }
@@ -119,7 +119,7 @@ fn slow_disk(text: &mut Fragment, servers: &[&Member]) {
             Some(dir) if Some(dir) == server.setting("dataDir") => format!(" in {dir}, which also takes the snapshots"),
             Some(dir) => format!(" in {dir}"),
         };
-        text.item(format!("server {}: a sync takes {sync}{place}", server.name));
+        text.item(format!("server {}: an fsync takes {sync}{place}", server.name));
     }
     text.sentence(
         "First look for another program that writes to that disk, with `pidstat -d 1`, and for a cloud volume's limit.",
@@ -166,17 +166,31 @@ fn move_leader(text: &mut Fragment, server: &Member, members: &[Member], quorum:
     );
 }
 
+fn throttled(text: &mut Fragment, servers: &[&Member]) {
+    text.paragraph(format!("CPU quota: the kernel stops {}, because the quota is used up.", named(servers)));
+    for Member { name, quota, throttled, .. } in servers {
+        let quota = quota.map_or("not known".to_owned(), |cpus| format!("{cpus:.2} CPUs"));
+        text.item(format!("server {name}: throttled {} of the time; its quota is {quota}", percent(*throttled)));
+    }
+    text.sentence("Change: raise or remove the quota, such as CPUQuota= of the unit, or limits.cpu of the pod.");
+    text.sentence("Price: more CPU time. No setting of the server helps.");
+}
+
 fn shared_cpu(text: &mut Fragment, servers: &[&Member]) {
     text.paragraph(format!("Shared CPU: on {}, threads are ready to run, but have no CPU.", named(servers)));
     executors(text, servers, |it| Some(format!("waits {} of the time", percent(it.without_cpu))));
-    text.sentence(
-        "Change: keep other programs, other servers and load generators off these CPUs, and lift any CPU quota.",
-    );
+    text.sentence("Change: keep other programs, other servers and load generators off these CPUs.");
     text.sentence("Price: CPUs that nothing else may use.");
-    let pinned = Vec::from_iter(servers.iter().copied().filter(|it| !it.setting_is("ringkeeper.pin", false)));
+    let pinned = Vec::from_iter(servers.iter().copied().filter(|it| it.is_pinned && it.cpus != Some(1.0)));
     if !pinned.is_empty() {
-        text.sentence(format!("If the CPUs must stay shared, let the kernel move the threads of {}.", named(&pinned)));
-        text.sentence("Remove the settings that name CPUs, and set this. It costs some cache misses, and a restart.");
+        text.sentence(format!(
+            "If the CPUs must stay shared, try other placements for {}, one at a time.",
+            named(&pinned)
+        ));
+        text.step("ringkeeper tune --search --admin HOST:PORT");
+        text.sentence(
+            "Or let the kernel move the threads: remove the settings that name CPUs, set this, and send SIGHUP.",
+        );
         text.item("ringkeeper.pin=false");
     }
 }
@@ -195,7 +209,12 @@ fn busy_shards(text: &mut Fragment, servers: &[&Member]) {
             Some(cpus) => format!(", and add CPUs to ringkeeper.shardCpus, now {cpus}"),
             None => String::new(),
         };
-        text.item(format!("server {}: set ringkeeper.shards={wanted}{cpus}", server.name));
+        text.item(match server.cpus.into_iter().chain(server.quota).reduce(f64::min) {
+            Some(limit) if limit <= server.executors.len() as f64 => {
+                format!("server {}: it may use only {limit} CPUs, so it has no free CPU", server.name)
+            }
+            _ => format!("server {}: set ringkeeper.shards={wanted}{cpus}", server.name),
+        });
     }
     text.sentence("Without a free CPU, use a larger host, or add an observer for the readers.");
     text.sentence("Price: each shard takes a CPU, keeps its own index of the tree, and applies every write.");

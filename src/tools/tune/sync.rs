@@ -26,7 +26,7 @@ pub(super) struct Latency {
 impl std::fmt::Display for Latency {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let [median, p99] = [self.median, self.p99].map(|time| time.as_secs_f64() * 1000.0);
-        write!(f, "a sync takes {median:.2} ms, at the 99th percentile {p99:.2} ms ({} writes)", self.writes)
+        write!(f, "an fsync takes {median:.2} ms, at the 99th percentile {p99:.2} ms ({} writes)", self.writes)
     }
 }
 

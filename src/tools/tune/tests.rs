@@ -65,7 +65,10 @@ impl Recorded {
 
     fn advice_under_unit(&self, lines: &str, unit: &[(&str, &str)]) -> String {
         let mut host = Host::read(Root(self.0.path().into()), &self.1, "254:0", None).unwrap();
-        host.unit = unit.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        host.take_unit(
+            unit.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            &self.config(lines),
+        );
         report(&host, &self.config(lines), None).unwrap().to_string()
     }
 }
@@ -188,6 +191,39 @@ fn the_unit_decides_what_the_server_lacks() {
     unit.push(("ReadWritePaths", "/data /var/lib/ringkeeper-log"));
     let advice = host.advice_under_unit(lines, &unit);
     assert!(!words.iter().any(|it| advice.contains(it)), "{advice}");
+}
+
+#[test]
+fn the_advice_stays_within_the_cpus_and_the_quota_of_the_unit() {
+    let host = Recorded::new("two-sockets", 0..20).with("/sys/devices/system/cpu/isolated", "20-31\n");
+    for limit in ["CPUAffinity", "AllowedCPUs", "EffectiveCPUs"] {
+        let advice = host.advice_under_unit("", &[(limit, "2-3 6")]);
+        assert!(advice.contains("node 0: CPUs 2-3,6;") && !advice.contains("CPUAffinity="), "{advice}");
+        assert!(!Recorded::new("two-sockets", 2..7).placed_by(&advice).contains("ringkeeper."), "{advice}");
+    }
+    let named =
+        |limit| host.advice_under_unit("ringkeeper.replicationCpu=20\nringkeeper.shardCpus=2", &[(limit, "2-3")]);
+    assert!(named("CPUAffinity").contains("CPUAffinity=2-3,20\n"), "{}", named("CPUAffinity"));
+    assert!(
+        named("AllowedCPUs").contains("Only AllowedCPUs= can widen") && !named("AllowedCPUs").contains("CPUAffinity=")
+    );
+    let under_quota = |quota| host.advice_under_unit("", &[("CPUQuotaPerSecUSec", quota)]);
+    assert!(under_quota("1s 500ms").contains("CPU quota: 1.50") && settings(&under_quota("300ms")).is_empty());
+    assert!(!under_quota("infinity").contains("CPU quota"));
+}
+
+#[test]
+fn each_disk_of_a_raid_is_checked_for_a_scheduler() {
+    let mut host = Recorded::new("laptop", 0..8);
+    for (name, scheduler) in [("nvme0n1", "[none] bfq"), ("sdb", "none [mq-deadline]")] {
+        host = host.with(&format!("/sys/block/{name}/queue/scheduler"), scheduler);
+        host = host.with(&format!("/sys/block/{name}/queue/rotational"), "0");
+        let link = host.path(&format!("/sys/devices/md0/slaves/{name}"));
+        std::os::unix::fs::symlink(host.path(&format!("/sys/block/{name}")), link).unwrap();
+    }
+    std::os::unix::fs::symlink(host.path("/sys/devices/md0"), host.path("/sys/dev/block/9:0")).unwrap();
+    let read = Host::read(Root(host.0.path().into()), &host.1, "9:0", None).unwrap();
+    assert!(report(&read, &host.config(""), None).unwrap().to_string().contains("KERNEL==\"sd*\""));
 }
 
 /// Runs the printed script on a directory in place of `/etc`, and has the system's own tools read the files.
