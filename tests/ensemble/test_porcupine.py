@@ -105,7 +105,7 @@ def epoch(cluster: Isolated) -> int:
     return cluster.settle() >> 32
 
 
-@pytest.mark.parametrize("early_commit", [False, True], ids=["default", "early_commit"])
+@pytest.mark.parametrize("early_commit", [False, True], ids=["without_early_commit", "early_commit"])
 def test_histories_are_linearizable_through_faults(early_commit, tmp_path):
     if early_commit and not relay.TUN.exists():
         pytest.skip("this machine has no TUN device")

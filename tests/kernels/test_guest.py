@@ -51,6 +51,15 @@ def test_threads_stay_on_one_node_and_tune_moves_them_to_the_card(tmp_path):
         assert threads_and_stop(guest) == ({"replica+shard0": "0-7", "shard1": "0-7", "journal": "0-7"}, {"0-7"})
 
 
+def test_a_search_tries_both_nodes_and_returns(tmp_path):
+    with Guest(tmp_path) as guest:
+        configure(guest)
+        serve(guest)
+        said = guest.run("ringkeeper tune --search --yes --duration 50ms --admin 127.0.0.1:8080 --connect-timeout 60s 2>&1")
+        assert re.search(r"round \d+ of .* replica on CPU 4, 3 shards on CPUs 5-7", said) and "RK1301" not in guest.run("cat /log")
+        assert threads_and_stop(guest) == ({"replica": "0", "shard0": "1", "shard1": "2", "shard2": "3", "journal": "0-3"}, {"1-3"})
+
+
 def test_the_journal_keeps_off_the_cpus_that_isolation_leaves_to_interrupts(tmp_path):
     with Guest(tmp_path, boot="isolcpus=1-3") as guest:
         configure(guest, "ringkeeper.replicationCpu=1 ringkeeper.shardCpus=2-3")

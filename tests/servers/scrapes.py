@@ -14,6 +14,8 @@ ROWS = re.findall(r"^\| `(\w+)` \| (.*) \| (\w+) \|$", MANUAL, re.M)
 KINDS = {name: kind for name, _, kind in ROWS}
 ALWAYS_ZERO = {name for name, meaning, _ in ROWS if meaning.startswith("always 0")}
 NOT_IN_MNTR = re.compile(r"ringkeeper_\w+|process_\w+|ack_latency|learner_handler_qp_size")
+# The counters of each process at its last `reset`.
+AT_RESET = {}
 
 
 @dataclass(frozen=True)
@@ -71,7 +73,25 @@ def scrape(member):
     series = defaultdict(dict)
     for name, labels, number in re.findall(r"^(\w+)(\{.*\})? (\S+)$", text, re.M):
         series[name][" ".join(re.findall(r'="((?:[^"\\]|\\.)*)"', labels)).strip()] = float(number)
-    return {name: value_of(kind, names[name], series) for name, kind in KINDS.items()}
+    before = AT_RESET.get(member.process.pid, {})
+    return {name: minus(value_of(kind, names[name], series), before.get(name)) for name, kind in KINDS.items()}
+
+
+def minus(value, before):
+    if value is None or before is None:
+        return value
+    if isinstance(value, dict):
+        return {labels: minus(it, before.get(labels)) for labels, it in value.items()}
+    return Totals(value.count - before.count, value.sum - before.sum) if isinstance(value, Totals) else value - before
+
+
+def reset(member):
+    """Sends `srst`, which `/metrics` must ignore. From now on `scrape` counts from this moment, as `mntr` does."""
+    AT_RESET.pop(member.process.pid, None)
+    before = scrape(member)
+    member.word("srst")
+    assert scrape(member)["op_count_total"] >= before["op_count_total"]
+    AT_RESET[member.process.pid] = {name: value for name, value in before.items() if KINDS[name] != "gauge"}
 
 
 def monitor(member):

@@ -320,7 +320,7 @@ def test_files_that_are_not_in_force_are_reported_until_they_are(start):
         wait_for(repr(text), lambda: text in finding()["detail"] and metric in ask(member, None, "/metrics")[1], 60)
 
     member.rules.write_text(rules + '"/more" = []\n')
-    member.cfg.write_text(cfg + "ringkeeper.earlyCommit=true\nmaxClientCnxns=77\n")
+    member.cfg.write_text(cfg + "ringkeeper.earlyCommit=false\nmaxClientCnxns=77\n")
     expect("wait for a reload: maxClientCnxns, access rules; these changes wait for a restart: ringkeeper.earlyCommit")
     member.rules.write_text(rules + '"/more" = ["digest:hidden-name"]\n')
     member.process.send_signal(signal.SIGHUP)

@@ -59,3 +59,15 @@ def test_the_login_of_a_variable_or_a_profile_is_left_out(ensemble, ringkeeper, 
     for name, value in {"USER": "ann", "LOGIN": "sasl", "PASSWORD_FILE": "missing"}.items():
         monkeypatch.setenv(f"RINGKEEPER_{name}", value)
     assert "operations/s" in ringkeeper("bench", "-s", cluster.hosts, "-c", "2", *SHORT.split())
+
+
+def test_the_servers_are_named_as_for_other_commands(ensemble, ringkeeper, monkeypatch):
+    cluster = ensemble(1)
+    command = ["bench", "-c", "2", "--keys", "3", *SHORT.split()]
+    with cluster[1].connect() as client:
+        client.create("/team")
+        monkeypatch.setenv("RINGKEEPER_PROFILE", "other")
+        assert "does not follow RINGKEEPER_PROFILE" in ringkeeper(*command, code=1)
+        monkeypatch.setenv("RINGKEEPER_SERVER", f"{cluster.hosts}, {cluster.hosts}/team")
+        ringkeeper(*command, "--keep", "--root", "/run")
+        assert len(client.children("/team/run")) == 3

@@ -21,7 +21,7 @@ import wire
 from desk import Desk, http
 from fixture import servers
 from member import wait_for
-from scrapes import ALWAYS_ZERO, ANY, KINDS, MANUAL, OBSERVED, POSITIVE, Between, Totals, has, monitor, scrape, shows
+from scrapes import ALWAYS_ZERO, ANY, KINDS, MANUAL, OBSERVED, POSITIVE, Between, Totals, has, monitor, reset, scrape, shows
 
 from client import Refused
 
@@ -32,10 +32,13 @@ ELSEWHERE = {
     "kerberos_renewals_failing": ("interop/test_kerberos_servers.py", 'metric("kerberos_renewals_failing") == 2'),
     "kerberos_ticket_expires_in_s": ("interop/test_kerberos_servers.py", 'metric("kerberos_ticket_expires_in_s") > 0'),
     "quit_leading_due_to_disloyal_voter": ("ensemble/learners.py", '["zk_quit_leading_due_to_disloyal_voter"]) > 0'),
+    "ringkeeper_cpu_quota": ("servers/test_live_placement.py", 'metric(server, "ringkeeper_cpu_quota") == 0.05'),
+    "ringkeeper_cpu_throttled_seconds_total": ("servers/test_live_placement.py", '"ringkeeper_cpu_throttled_seconds_total") > 0'),
     "ringkeeper_disk_full": ("ensemble/test_space.py", 'gauge(member, "full")'),
     "ringkeeper_disk_low": ("ensemble/test_space.py", 'gauge(server, "low") == 1'),
     "ringkeeper_disk_purges": ("ensemble/test_space.py", 'gauge(server, "purges") > 0'),
     "ringkeeper_log_lines_dropped": ("blackbox/log.rs", "assert!(counted > 0)"),
+    "ringkeeper_pinned": ("servers/test_live_placement.py", 'metric(server, "ringkeeper_pinned") == (expected[0] != ALL)'),
     "ringkeeper_writes_missing": ("servers/test_missing_writes.py", '"ringkeeper_writes_missing") for it in three.members] == [1, 0, 0]'),
 }
 
@@ -136,7 +139,7 @@ def test_sizes_and_the_path_of_a_write(make):
     server = make()[1]
     with server.connect() as client:
         client.create("/app", bytes(1000))
-        server.word("srst")
+        reset(server)
         received = scrape(server)["bytes_received_count"]
         client.get("/app")
         client.ping()
@@ -305,6 +308,7 @@ def test_the_process_and_its_settings(make):
         wait_for("the client is counted", lambda: sum(scrape(server)["ringkeeper_executor_connections"].values()) == 1, 10, 0.1)
         shows(server, ringkeeper_request_seconds=dict.fromkeys(["read", "write", "sync"], timed),
               ringkeeper_write_stage_seconds=dict.fromkeys(["queue", "judge", "disk", "quorum", "apply", "send"], OBSERVED),
+              ringkeeper_cpus=len(os.sched_getaffinity(0)),
               ringkeeper_executor_connections=dict.fromkeys(executors, Between(0, 2)),
               ringkeeper_executor_busy_seconds_total=dict.fromkeys(executors, POSITIVE),
               ringkeeper_executor_cpu_wait_seconds_total=dict.fromkeys(executors, ANY),
@@ -420,7 +424,7 @@ def test_an_ensemble(make):
         client.create("/mine", flags=wire.EPHEMERAL)
         made.settle()
         for member in made.members:
-            member.word("srst")
+            reset(member)
         for size in 100, 1000, 500:
             # The leader times one proposal in 50 ms.
             time.sleep(0.06)
@@ -455,7 +459,7 @@ def test_a_member_joins(make):
         member.launch()
     made.wait_serving()
     leader = made.leader()
-    leader.word("srst")
+    reset(leader)
     new.restart()
     shows(leader, synced_non_voting_followers=1, snap_count=1, inflight_snap_count=Totals(1))
     with keeper.log_in(leader.connect(), "digest", b"super:secret") as client:
@@ -469,7 +473,7 @@ def test_requests_that_wait_for_a_quorum(make):
     leader, [follower], observer = made.leader(), made.followers(), made[3]
     write = wire.SET_DATA, wire.set_data("/")
     with leader.connect() as staying, leader.connect() as leaving, observer.connect() as syncing:
-        leader.word("srst")
+        reset(leader)
         follower.pause()
         send(leaving, write)
         shows(leader, outstanding_requests=1)
@@ -483,7 +487,7 @@ def test_requests_that_wait_for_a_quorum(make):
         waited = Between(50)
         shows(leader, stale_replies=1, throttled_ops=1, request_throttle_queue_time_ms=Totals(1, waited), max_latency=waited,
               avg_latency=POSITIVE)
-        leader.word("srst")
+        reset(leader)
         follower.pause()
         writes = send(staying, write)
         has(leader, outstanding_requests=1)

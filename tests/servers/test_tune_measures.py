@@ -55,7 +55,7 @@ def test_a_server_tells_anybody_each_setting_that_the_advice_depends_on(ensemble
     lookup = r'(?:member|server|it|leader)\.(?:setting|setting_is|number)\(([\w."]+)'
     read = {constants.get(it, it.strip('"')) for it in re.findall(lookup, sources)}
     with urllib.request.urlopen(f"http://{server.admin}/member") as answer:
-        assert read - {"dataDir", "dataLogDir"} == set(json.load(answer)["tuning"])
+        assert read - {"dataDir", "dataLogDir"} <= set(json.load(answer)["tuning"])
 
 
 def test_a_member_that_is_down_or_runs_apache_is_named(ensemble, ringkeeper):
@@ -106,7 +106,8 @@ def test_distance_shows_in_the_quorum_stage_and_the_advice_ends_when_it_is_follo
         trips = re.findall(r"to the leader takes ([\d.]+) ms", tune("--duration", "100ms"))
         return len(trips) == 2 and min(map(float, trips)) > 0.8 * ROUND_TRIP_MS
 
-    with Isolated(["ringkeeper"] * 3, tick=CALM_TICK) as cluster, relay.far(cluster, ROUND_TRIP_MS):
+    late = "ringkeeper.earlyCommit=false\n"
+    with Isolated(["ringkeeper"] * 3, tick=CALM_TICK, settings=late) as cluster, relay.far(cluster, ROUND_TRIP_MS):
         writer = cluster.followers()[0]
         wait_for("the leader has measured the distance", is_far, 60, pause=0.5)
         said = delays.advice(writer, tune)

@@ -55,7 +55,7 @@ def test_tune_changes_nothing_and_a_server_starts_with_its_lines(ensemble, ringk
     cfg = server.write_configuration()
     before = sorted(server.directory.rglob("*"))
     server.settings = ringkeeper("tune", cfg)
-    assert sorted(server.directory.rglob("*")) == before and re.search(r"a sync takes [\d.]+ ms", server.settings)
+    assert sorted(server.directory.rglob("*")) == before and re.search(r"an fsync takes [\d.]+ ms", server.settings)
     server.data_log = None
     wait_for("it serves", server.launch().serves, 60)
     again = ringkeeper("tune", cfg)
@@ -78,7 +78,7 @@ def test_a_directory_that_the_unit_keeps_read_only_is_not_blamed_on_the_disk(ens
 
 def test_tune_names_what_it_cannot_use(tmp_path):
     (cfg := tmp_path / "zoo.cfg").write_text("clientPort=2181\ndataDir=/proc/none\n")
-    for words, code, said in [([cfg], 1, "cannot measure syncs in /proc"), ([tmp_path / "none"], 2, "none"),
+    for words, code, said in [([cfg], 1, "cannot measure fsyncs in /proc"), ([tmp_path / "none"], 2, "none"),
                               ([cfg, "--interface", "../x"], 1, 'no interface "../x"')]:
         done = subprocess.run([servers.ringkeeper_binary(), "tune", *words], capture_output=True, text=True)
         assert done.returncode == code and said in done.stderr, done

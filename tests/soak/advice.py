@@ -45,7 +45,7 @@ def disk():
 
 def distance():
     isolated.enter(["ringkeeper"])
-    with isolated.Isolated(["ringkeeper"] * 3, calm=True) as cluster, relay.far(cluster, 20):
+    with isolated.Isolated(["ringkeeper"] * 3, calm=True, settings="ringkeeper.earlyCommit=false\n") as cluster, relay.far(cluster, 20):
         writer, before = cluster.followers()[0], cluster.directory / "before.json"
         time.sleep(SETTLE_SECONDS)
         said = delays.advice(writer, lambda *more: cluster.command(writer, "tune", "--measure", *more).communicate()[0])

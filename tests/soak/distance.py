@@ -13,7 +13,7 @@ from fixture import servers
 
 # The kind of each ensemble, and its settings.
 KINDS = {"Apache": ("apache39", ""), "ringkeeper": ("ringkeeper", ""),
-         "with `earlyCommit`": ("ringkeeper", "ringkeeper.earlyCommit=true\n")}
+         "without early commit": ("ringkeeper", "ringkeeper.earlyCommit=false\n")}
 LOADS = {
     "a lone write on the leader": lambda it: f"-s {it.leader().where} --workload write -c 1 --keys 100",
     "a lone write on a follower": lambda it: f"-s {it.followers()[0].where} --workload write -c 1 --keys 100",
