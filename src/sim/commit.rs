@@ -73,6 +73,8 @@ pub(crate) struct Commits {
     pub ended_by_operator: BTreeSet<i64>,
     /// The operator passes `--now` to `end-session` and to a restore, and so does not wait for any client.
     pub operator_ends_at_once: bool,
+    /// An ensemble's leader may withhold digests. `check_proposal` checks when.
+    pub may_lack_digests: bool,
     /// The sessions that reuse xids. Each of their writes is identified by a unique value instead.
     pub shared_sessions: BTreeSet<i64>,
     /// The values of the committed writes of `shared_sessions`.
@@ -110,6 +112,7 @@ impl Commits {
             upgrading: BTreeSet::new(),
             ended_by_operator: BTreeSet::new(),
             operator_ends_at_once: false,
+            may_lack_digests: false,
             shared_sessions: BTreeSet::new(),
             shared_values: BTreeSet::new(),
         }
@@ -122,7 +125,7 @@ impl Commits {
         let mut expired = Vec::new();
         let shown = std::fmt::from_fn(|f| write!(f, "{header:?} {:?}", entry.txn));
         self.check_txn(&header, &txn, &mut expired).map_err(|why| why.context(format!("{shown}")))?;
-        let is_bare_error = matches!(txn, Txn::Error { .. });
+        let may_lack_digest = self.may_lack_digests || matches!(txn, Txn::Error { .. });
         let weighed = self.capacity.map(|capacity| (capacity, txn.clone(), capacity.weight(&self.model)));
         self.model.apply(header, txn).map_err(|why| why.context(format!("{shown}")))?;
         if let Some((capacity, txn, before)) = weighed {
@@ -130,7 +133,7 @@ impl Commits {
         }
         match digest {
             Some(digest) if digest.version == DIGEST_VERSION && digest.tree == self.model.digest() => {}
-            None if is_bare_error => {}
+            None if may_lack_digest => {}
             actual => {
                 return Err(violation!([42], "{shown}: digest {actual:?}, expected {}", self.model.digest()));
             }

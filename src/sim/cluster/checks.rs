@@ -182,13 +182,18 @@ impl<M: Machine> Cluster<M> {
             self.trace(|| format!("member {leader} proposes a list at {}", entry.header.zxid));
             self.maybe_schedule_fault(leader);
         }
+        // Only a leader whose tree came as a snapshot may withhold digests (`zab/quorum.md`, section 8.3).
+        let lacks_digest = entry.digest.is_none() && !matches!(entry.txn, Txn::Error { .. });
+        if lacks_digest && self.members[leader].snapshots_received == 0 {
+            return Err(violation!([42], "member {leader} proposes {} without a digest", entry.header.zxid));
+        }
         // With local sessions, createSession means that an existing session becomes global.
         if self.plan.local_sessions && matches!(entry.txn, Txn::CreateSession { .. }) && entry.header.cxid.0 != -1 {
             self.ground_truth.commits.upgrading.insert(entry.header.session.0);
             self.expiry.on_upgrade(entry.header.session.0, leader);
         }
-        // A restore ends the sessions that ask for their first ephemeral znode meanwhile.
-        if matches!(&entry.txn, Txn::CloseSession { ephemerals: Some(paths) } if paths.is_empty())
+        // A restore evicts the holders of ephemeral znodes, and ends the sessions that ask for one meanwhile (rule V6).
+        if matches!(&entry.txn, Txn::CloseSession { .. })
             && self.members[leader].server.as_ref().is_some_and(|server| server.restoring.is_some())
         {
             self.ground_truth.commits.ended_by_operator.insert(entry.header.session.0);

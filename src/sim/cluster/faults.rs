@@ -122,7 +122,9 @@ impl<M: Machine> Cluster<M> {
             && !QuorumRule::from(voters).can_spare(without | 1 << member)
             && asked.any(|asked| matches!(asked.op, Op::Reconfig { .. }))
             && mark("a list on its way needs the disk");
-        self.has_quorum_without(member, without) && !is_needed
+        // Before the first transaction, an emptied member takes the ensemble for new. It may then promise an epoch twice.
+        let looks_new = self.ground_truth.proposal_count() == 0 && self.members[member].epochs.accepted > Some(0);
+        self.has_quorum_without(member, without) && !is_needed && !(looks_new && self.plan.doubts_empty_disks)
     }
 
     /// Replaces or damages a disk, if a majority of voters keeps theirs.

@@ -25,8 +25,8 @@ use crate::model::{FRESH_DIGEST, follows};
 /// The transaction that a leader has proposed with a zxid.
 struct Proposal {
     body: Rc<[u8]>,
-    /// The digest of the tree after it.
-    digest: i64,
+    /// The digest of the tree after it, unless the leader has withheld it.
+    digest: Option<i64>,
     /// The bit set of members whose disks have ever had the proposal. A later loss of a disk does not clear its bit.
     durable_on: u64,
     /// Set if the proposal restores a backup instead of being a transaction. Holds the zxid of the backup.
@@ -177,11 +177,11 @@ impl Ledger {
             && self.proposals.get(&zxid).is_some_and(|it| self.is_quorum(zxid, it.durable_on))
     }
 
-    /// The tree's digest at `zxid`; `None` if no leader has proposed it.
+    /// The tree's digest at `zxid`; `None` if no leader has proposed it, or it has no digest and is not committed yet.
     pub(super) fn digest(&self, zxid: i64) -> Option<i64> {
         match self.txn_zxid(zxid) {
             0 => Some(FRESH_DIGEST),
-            zxid => self.proposals.get(&zxid).map(|proposal| proposal.digest),
+            zxid => self.proposals.get(&zxid).and_then(|proposal| proposal.digest),
         }
     }
 
@@ -222,9 +222,9 @@ impl Ledger {
             return Err(violation!([20], "{zxid:#x} carries the header of {}", entry.header.zxid));
         }
         // A failed write has no digest, and leaves the tree unchanged.
-        let digest = match entry.digest {
-            Some(digest) => digest.tree,
-            None => self.digest(last).ok_or("a proposal follows an unknown zxid")?,
+        let digest = match entry.txn {
+            txn::Txn::Error { .. } if entry.digest.is_none() => self.digest(last),
+            _ => entry.digest.map(|digest| digest.tree),
         };
         if zxid as u32 == 1 {
             self.roots.insert(epoch, last);
@@ -246,7 +246,8 @@ impl Ledger {
         if zxid as u32 == 1 {
             self.roots.insert(epoch_of(zxid), last);
         }
-        self.proposals.insert(zxid, Proposal { body: Rc::default(), digest, durable_on: 0, backup: Some(backup) });
+        self.proposals
+            .insert(zxid, Proposal { body: Rc::default(), digest: Some(digest), durable_on: 0, backup: Some(backup) });
         Ok(())
     }
 
@@ -377,12 +378,14 @@ impl Ledger {
         }
         let body = Rc::clone(&proposal.body);
         self.committed = zxid;
-        if let Some(backup) = proposal.backup {
+        if let Some((backup, digest)) = proposal.backup.zip(proposal.digest) {
             let holders = self.commits.ended_by_restore();
-            return self.commits.model.restore(zxid, backup, proposal.digest).map(|()| holders);
+            return self.commits.model.restore(zxid, backup, digest).map(|()| holders);
         }
         let entry = txn::decode(&body).map_err(|error| error.to_string())?;
-        self.commits.on_txn(entry).map(Vec::from_iter)
+        let expired = self.commits.on_txn(entry)?;
+        self.proposals.entry(zxid).and_modify(|proposal| proposal.digest = Some(self.commits.model.digest()));
+        Ok(Vec::from_iter(expired))
     }
 }
 

@@ -271,6 +271,7 @@ impl<M: Machine> Cluster<M> {
         (commits.extended_types, commits.never_used_ms) = (plan.extended_types, plan.never_used_ms);
         commits.model.quotas = plan.quotas;
         (commits.record_bytes_max, commits.local_sessions) = (plan.record_bytes_max, plan.local_sessions);
+        commits.may_lack_digests = !plan.is_standalone();
         commits.capacity = plan.capacity().filter(|_| M::IS_REAL_REPLICA);
         if let Some(view) = plan.view().filter(|_| M::IS_REAL_REPLICA) {
             commits.model.set_config_znode(&view.to_text(), view.version);

@@ -80,8 +80,10 @@ impl Leader {
             succession::PREPARE if learner.stage == LinkStage::Live => {
                 out.push(LeaderEffect::Prepared { successor: learner.server });
             }
-            TREE_COMPARED if learner.votes => {
-                out.push(LeaderEffect::TreeCompared { voter: learner.server, answer: packet.data.unwrap_or_default() });
+            // Every learner answers, but only a voter could take over with a better tree.
+            TREE_COMPARED => {
+                let answer = packet.data.unwrap_or_default();
+                out.extend(learner.votes.then_some(LeaderEffect::TreeCompared { voter: learner.server, answer }));
                 return Ok(());
             }
             // The learner's table of each session's last activity.

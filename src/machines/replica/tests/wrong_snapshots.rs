@@ -197,6 +197,22 @@ fn a_confirmed_tree_stays_under_a_leader_with_a_wrong_copy() {
 }
 
 #[test]
+fn a_leader_with_an_unconfirmed_tree_keeps_its_observers() {
+    let (mut rig, old) = after_a_snapshot();
+    lead_a_follower(&mut rig, &old, b"u\x01");
+    let link = rig.accepted(PeerPort::Quorum);
+    for packet in [
+        learner_info(PacketKind::ObserverInfo, 9, 1),
+        ack_epoch(old.last.0, 1),
+        Packet::with(TREE_COMPARED, Zxid::NONE, b"c\x01"[..].into()),
+        Packet::bare(PacketKind::Ack, Zxid::begin_of(2)),
+    ] {
+        rig.receive(link, &packet);
+    }
+    assert!(rig.sent(link).iter().any(|it| it.kind == PacketKind::UpToDate) && !rig.closed.contains(&link));
+}
+
+#[test]
 fn after_one_matching_digest_a_mismatch_is_a_dispute() {
     let (mut rig, mut leader) = after_a_snapshot();
     assert!(leader.commit(&mut rig, 0) && !leader.commit(&mut rig, 1));
