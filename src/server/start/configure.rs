@@ -9,6 +9,7 @@ use ringkeeper_auth::sasl::Mechanism;
 use ringkeeper_auth::tls;
 use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::{Config, Placement, rewrite};
+use ringkeeper_http::Machines;
 use ringkeeper_machines::replica::{self, BootMedia, EmptyDisk, Epochs, Replica, StartTimes};
 use ringkeeper_machines::shard::{self, Pool, Shard};
 use ringkeeper_state::journal::{JournalProgress, SegmentId};
@@ -18,6 +19,7 @@ use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::{clock, durable, random};
 use ringkeeper_wire::base::{Instant, Now, Zxid};
 
+use super::affinity::Placer;
 use super::certificates::Certificates;
 use super::directories::{DataError, DirectoryState};
 use super::ensemble::peer_setup;
@@ -136,17 +138,19 @@ fn boot_and_serve(
         },
         |replica, shards| {
             machines.connect(replica, shards);
-            // Without the checks, a trial placement would never end. So the admin port offers none then.
-            match placer.start_checks() {
-                Ok(()) => machines.show_threads(placer.clone()),
-                Err(error) => {
-                    tracing::warn!(code = "RK1302", %error, "cannot start the thread that checks CPU affinity")
-                }
-            }
+            start_placement_checks(&placer, &machines);
             reloader.start();
         },
         |_, _| audit_log.into_iter().for_each(|audit_log| audit_log.on_started()),
     )
+}
+
+/// Without the checks, a trial placement would never end. So the admin port offers none then.
+fn start_placement_checks(placer: &Arc<Placer>, machines: &Machines) {
+    match placer.start_checks() {
+        Ok(()) => machines.show_threads(placer.clone()),
+        Err(error) => tracing::warn!(code = "RK1302", %error, "cannot start the thread that checks CPU affinity"),
+    }
 }
 
 /// The present rules and the candidate rules.

@@ -141,8 +141,8 @@ fn round_trips_and_syncs_that_wait_for_a_cpu_are_not_blamed() {
         (member.executors[0].without_cpu, member.executors[0].turn) = (0.5, 1.0);
     }
     assert_eq!(causes(&all), ["SharedCpu 1 2 3"]);
-    set(&mut all[0], "ringkeeper.pin", "false");
-    assert!(report(&all).contains("move the threads of servers 2, 3."));
+    all[0].is_pinned = false;
+    assert!(report(&all).contains("placements for servers 2, 3,"));
 }
 
 #[test]

@@ -40,7 +40,9 @@ fn write_and_look_elsewhere(s: &mut Script, travel_us: u64) -> Step {
 /// Without the marked branch, invariant 71 fails (a write is seen through other members).
 #[test]
 fn the_leader_commits_before_the_writer_can_ask_it() {
-    scenario(&fault_free_plan(), "the ACK has a head start", Invariant(71), |s| {
+    // The usual plan sometimes delays a packet by more than the head start.
+    let plan = Plan { peer_delay_us: 20, disk_delay_us: 20, ..fault_free_plan() };
+    scenario(&plan, "the ACK has a head start", Invariant(71), |s| {
         connect_far(s, 1)?;
         (0..10).try_for_each(|_| write_and_look_elsewhere(s, 18_000))
     });
