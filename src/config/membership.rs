@@ -37,12 +37,11 @@ pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigErr
     errors
 }
 
-/// Puts the lists of `kept_lists.rs` in place of the member lines, if the data directory has them.
+/// Puts the lists of `kept_lists.rs` in place of the member lines, if the data directory has them. They count without
+/// `reconfigEnabled` too, because the outdated lines could form a second quorum.
 fn take_kept_lists(draft: &mut Draft, outside: &dyn Outside) -> Result<Option<Views>, ConfigError> {
     let config = &mut draft.config;
-    let Some(zoo_cfg) = config.config_file.as_deref().filter(|_| config.quorum.reconfig_enabled) else {
-        return Ok(None);
-    };
+    let Some(zoo_cfg) = config.config_file.as_deref() else { return Ok(None) };
     let path = kept_lists::path(&config.journal.data_dir.join(ringkeeper_sys::layout::OURS));
     let text = match outside.read(&path) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(None),
@@ -76,7 +75,8 @@ fn take_kept_lists(draft: &mut Draft, outside: &dyn Outside) -> Result<Option<Vi
             draft.members.take(key, value, config.quorum.multi_address_enabled, &place)?;
         }
     }
-    Ok(Some(lists.views))
+    let next = lists.views.next.filter(|_| config.quorum.reconfig_enabled);
+    Ok(Some(Views { next, ..lists.views }))
 }
 
 fn my_id(data_dir: &Path, outside: &dyn Outside) -> Result<Option<i64>, ConfigError> {

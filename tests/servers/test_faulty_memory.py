@@ -73,3 +73,26 @@ def test_a_confirmed_tree_replaces_a_wrong_copy_of_apache_without_a_majority(ens
     wait_for("the wrong copy is replaced", lambda: "requests a snapshot" in three[copier].words, 30)
     three.wait_serving([three[1], three[2]])
     assert [read(three[sid]) for sid in (1, 2)] == [value] * 2
+
+
+def test_a_wrong_copy_does_not_replace_a_confirmed_tree_that_is_far_behind(ensemble):
+    three = ensemble(["ringkeeper", "ringkeeper", "apache39"])
+    three.lead("apache39")
+    value = os.urandom(8).hex().encode() + b";port=5432"
+    with three[3].connect() as client:
+        client.create("/config", value)
+        for _ in range(600):
+            client.set("/", b"")
+        flip_last_bit(three[3], value)
+        three[2].kill()
+        three[2].empty()
+        wait_for("the copy serves", three[2].launch().serves, 30)
+        assert read(three[2]).endswith(b"port=5433")
+        three[1].kill()
+        for _ in range(1000):
+            client.set("/", bytes(30_000))
+        three[3].kill()
+    three[1].launch()
+    wait_for("the wrong copy is replaced", lambda: "requests a snapshot" in three[2].words, 60)
+    three.wait_serving([three[1], three[2]])
+    assert [read(three[sid]) for sid in (1, 2)] == [value] * 2

@@ -147,6 +147,14 @@ impl FollowHandler<'_> {
             return if level == Trust::Differing && !is_apache { Err(ensemble.give_up_tree()) } else { Ok(()) };
         };
         let is_same = digest == own;
+        // The snapshot has made a comparison impossible, and the old files may have the only right values.
+        if trust == Trust::Differing
+            && ensemble.trust.on_disk == Some(Trust::Confirmed)
+            && self.following.sync.keep_old_files()
+        {
+            cx.core.telemetry.metrics.count(Counter::DigestMismatchesCount);
+            tracing::error!(code = "RK3201", "the leader's snapshot may have wrong values; setting the old data aside");
+        }
         if !is_same && level != Trust::Confirmed && level <= trust {
             cx.core.telemetry.metrics.count(Counter::DigestMismatchesCount);
             tracing::error!(

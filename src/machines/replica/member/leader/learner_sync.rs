@@ -178,7 +178,8 @@ impl LearnerSync {
                 }
                 // This learner finished a synchronization on its last link, but did not catch up with the writes made
                 // meanwhile. Another snapshot would leave it as far behind, so allow a stretch of any size.
-                if master.learners().resumes(link) {
+                // Likewise if this leader's tree is not confirmed: its snapshot could replace the only right tree.
+                if master.learners().resumes(link) || cx.core.withholds_digests {
                     order.bytes_max = u64::MAX;
                 }
                 self.start_journal_read(order, first_packet(self.committed_log.last()), master.learners(), cx)

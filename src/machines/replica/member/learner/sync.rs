@@ -19,6 +19,8 @@ pub(crate) struct Synchronization {
     snapshot: Option<(Zxid, Box<StreamReader>)>,
     /// The snapshot lacks something that this disk has. So the old files are set aside for the operator.
     keeps_old_files: bool,
+    /// A snapshot has come on this link, and this member had data of its own.
+    replaces_data: bool,
     /// The snapshot might not descend from the transactions on this disk, so `ringkeeper history` must not show them.
     drops_history: bool,
     /// NEWLEADER is not acknowledged until this zxid is durable.
@@ -73,12 +75,18 @@ impl Synchronization {
             && !snapshot.tree.shares_users_znodes_with(&core.tree);
         let is_released = ensemble.commits.is_released();
         let may_lack_writes = is_contradicted || has_digest_differed || ends_before_own_log || is_unrelated;
-        let has_data = core.zxids.proposed > Zxid::ZERO;
-        self.keeps_old_files = has_data && (may_lack_writes || is_released);
+        self.replaces_data = core.zxids.proposed > Zxid::ZERO;
+        self.keeps_old_files = self.replaces_data && (may_lack_writes || is_released);
         // If the old data does not fit the snapshot, it may be from another ensemble. An agreed ensemble identity rules
         // that out, because members with different identities refuse each other.
         let may_be_other_ensemble = self.keeps_old_files && !voting.credentials.is_agreed();
         self.drops_history = has_digest_differed || may_be_other_ensemble || is_released;
+    }
+
+    /// Keeps the files that a snapshot is about to replace. Returns whether there are any.
+    pub(crate) fn keep_old_files(&mut self) -> bool {
+        self.keeps_old_files |= self.replaces_data;
+        self.replaces_data
     }
 
     pub(crate) fn on_new_leader(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {
