@@ -199,10 +199,11 @@ impl Session {
     }
 
     /// Sends `count` pipelined requests. `encode` gets each request's index and xid, and writes the request. `check`
-    /// gets the index, error code and body of each reply, in order.
+    /// gets the index, error code and body of each reply, in order. If it fails, the requests in flight are still
+    /// awaited, so that none of them can race with a clean-up.
     pub(crate) fn pipeline(
         &mut self,
-        count: u64,
+        mut count: u64,
         mut encode: impl FnMut(u64, i32, &mut Vec<u8>),
         mut check: impl FnMut(u64, i32, &[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
@@ -211,7 +212,7 @@ impl Session {
         let xid_of = |number: u64| (((first as u64) + number) % (i32::MAX as u64 - 1)) as i32 + 1;
         let (mut sent, mut done, mut out) = (0, 0, Vec::new());
         // The size of the last request, as an estimate for the next.
-        let mut last_request_bytes = 1;
+        let (mut last_request_bytes, mut outcome) = (1, Ok(()));
         while done < count {
             out.clear();
             let in_flight_max = PIPELINE_REQUESTS.min((PIPELINE_BYTES / last_request_bytes) as u64).max(1);
@@ -236,13 +237,14 @@ impl Session {
                 if done >= sent || xid != xid_of(done) {
                     return Err(format!("the server replied out of order: unexpected xid {xid}"));
                 }
-                check(done, wire::int_at(frame, wire::REPLY_ERROR_AT), &frame[wire::HEADER_BYTES..])?;
+                let (err, body) = (wire::int_at(frame, wire::REPLY_ERROR_AT), &frame[wire::HEADER_BYTES..]);
+                outcome = outcome.and_then(|()| check(done, err, body).inspect_err(|_| count = sent));
                 done += 1;
             }
             self.inbuf.drain(..at);
         }
         self.xid = xid_of(count) - 1;
-        Ok(())
+        outcome
     }
 
     fn receive(&mut self) -> Result<(), String> {
