@@ -14,7 +14,7 @@ use super::clock::Instant;
 use super::dial::{self, Handshake};
 use super::listener::{EventQueue, Listener, Task};
 use super::session::Session;
-use super::{Cause, Error, Options, Outage, Stream, at_once, diagnosis};
+use super::{Cause, Error, Options, Outage, Stream, answer, at_once, diagnosis};
 
 /// The first and the longest pause after all servers were tried. The pause doubles each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -37,13 +37,14 @@ impl Shared {
         let _ = self.waker.wake();
     }
 
-    /// Changes the session, and queues the resulting events. The session's lock keeps them in order.
+    /// Changes the session, and passes on the resulting events and answers. The session's lock keeps them in order.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
         let mut session = self.session();
         let result = change(&mut session);
         for event in session.events.drain(..) {
             self.events.push(Task::Deliver(event));
         }
+        answer::deliver(session.answers.drain(..));
         result
     }
 }
@@ -136,7 +137,8 @@ impl Driver {
                 }
                 Err(NoSession::Failures(failures)) => {
                     let why = combined(failures.iter().map(|(_, error)| error));
-                    self.shared.session().fail_overdue(Instant::now(), self.shared.options.connect_timeout, &why)
+                    let timeout = self.shared.options.connect_timeout;
+                    self.shared.update(|session| session.fail_overdue(Instant::now(), timeout, &why))
                 }
                 Err(NoSession::Final(why)) => self.shared.update(|session| session.end(why)),
             }
@@ -189,8 +191,13 @@ impl Driver {
             }
             return Err(error);
         }
-        let mut connection =
-            Connection { stream: handshake.stream, handshake_sent_at, input: Vec::new(), output: Vec::new() };
+        let mut connection = Connection {
+            stream: handshake.stream,
+            handshake_sent_at,
+            piece: vec![0; 64 << 10],
+            input: Vec::new(),
+            output: Vec::new(),
+        };
         self.shared.update(|session| session.on_connected(handshake_sent_at, Instant::now(), &mut connection.output));
         Ok(connection)
     }
@@ -256,6 +263,8 @@ pub(crate) struct Connection {
     stream: Stream,
     /// When the handshake began. It counts as the first ping.
     handshake_sent_at: Instant,
+    /// The buffer of one read.
+    piece: Vec<u8>,
     input: Vec<u8>,
     output: Vec<u8>,
 }
@@ -274,20 +283,22 @@ impl Connection {
 
     /// Reads once, and gives the complete frames to the session. Returns whether there were bytes.
     fn read(&mut self, shared: &Shared) -> io::Result<bool> {
-        let mut piece = [0; 32 << 10];
-        match self.stream.read(&mut piece) {
+        match self.stream.read(&mut self.piece) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-            Ok(count) => self.input.extend_from_slice(&piece[..count]),
+            Ok(count) => self.input.extend_from_slice(&self.piece[..count]),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
             Err(error) => return Err(error),
         }
         let mut at = 0;
-        while let Some((payload, size)) =
-            frame::cut(&self.input[at..], dial::ANSWER_BYTES_MAX).map_err(io::Error::other)?
-        {
-            shared.update(|session| session.on_frame(payload, &shared.options)).map_err(io::Error::other)?;
-            at += size;
-        }
+        shared.update(|session| {
+            while let Some((payload, size)) =
+                frame::cut(&self.input[at..], dial::ANSWER_BYTES_MAX).map_err(io::Error::other)?
+            {
+                session.on_frame(payload, &shared.options).map_err(io::Error::other)?;
+                at += size;
+            }
+            io::Result::Ok(())
+        })?;
         self.input.drain(..at);
         Ok(true)
     }

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use ringkeeper_wire::base::ErrorCode;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
+use super::answer::{self, Answer, Slot};
 use super::clock::Instant;
 use super::driver::{Driver, Shared};
 use super::listener::Task;
@@ -17,7 +17,9 @@ use super::session::Request;
 use super::{Error, Event, Options, Status, Watch, WatchType};
 
 /// The most requests that [`pipelined`] keeps in flight. A server accepts 1,000 from all its clients together.
-const IN_FLIGHT_MAX: usize = 128;
+const IN_FLIGHT_MAX: usize = 512;
+/// Most reads fit into a record of this size.
+const RECORD_BYTES: usize = 96;
 /// How long dropping a client waits for the server to close the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -86,6 +88,21 @@ impl Client {
         })
     }
 
+    /// Sends the requests that `make` makes together, when it returns. That saves system calls on both sides. `make` must
+    /// not wait for a reply.
+    pub fn batch<T>(&self, make: impl FnOnce() -> T) -> T {
+        struct Batch<'a>(&'a Shared);
+        impl Drop for Batch<'_> {
+            fn drop(&mut self) {
+                self.0.session().open_batches -= 1;
+                self.0.wake();
+            }
+        }
+        self.shared.session().open_batches += 1;
+        let _batch = Batch(&self.shared);
+        make()
+    }
+
     /// Removes watches on the client's side only, so that a reconnect does not set them again. Returns the removed
     /// watches.
     pub fn forget_watches(&self, path: &str, which: WatchType) -> Vec<Watch> {
@@ -106,10 +123,10 @@ impl Client {
     }
 
     /// A request that is answered without a server.
-    pub(super) fn ready_reply<T>(&self, result: Result<Vec<u8>, Error>, decode: Decode<T>) -> Pending<T> {
-        let (answer, receiver) = channel();
-        answer.send(result).expect("the receiver is alive");
-        Pending { receiver, decode, shared: self.shared.clone() }
+    pub(super) fn ready_reply<T>(&self, result: Answer, decode: Decode<T>) -> Pending<T> {
+        let slot = Arc::<Slot>::default();
+        answer::deliver([(slot.clone(), result)]);
+        Pending { slot, decode, shared: self.shared.clone() }
     }
 
     pub(super) fn submit<T>(
@@ -131,19 +148,14 @@ impl Client {
         encode: impl FnOnce(&mut Writer<'_>),
         decode: Decode<T>,
     ) -> Pending<T> {
-        let ((answer, receiver), mut record) = (channel(), Vec::new());
+        let (slot, mut record) = (Arc::<Slot>::default(), Vec::with_capacity(RECORD_BYTES));
         encode(&mut Writer(&mut record));
-        self.shared.session().submit(Request {
-            op,
-            code,
-            record,
-            watch,
-            answer,
-            queued_at: Instant::now(),
-            is_retry: false,
-        });
-        self.shared.wake();
-        Pending { receiver, decode, shared: self.shared.clone() }
+        let request =
+            Request { op, code, record, watch, slot: slot.clone(), queued_at: Instant::now(), is_retry: false };
+        if self.shared.update(|session| session.submit(request)) {
+            self.shared.wake();
+        }
+        Pending { slot, decode, shared: self.shared.clone() }
     }
 }
 
@@ -161,7 +173,7 @@ impl Drop for Client {
         if self.shared.session().has_connection() {
             self.submit(OpCode::CloseSession, None, |_| {}, |_, _| Ok(())).wait_for(CLOSE_TIMEOUT);
         }
-        self.shared.session().end(Error::Expired);
+        self.shared.update(|session| session.end(Error::Expired));
         self.shared.wake();
     }
 }
@@ -169,7 +181,7 @@ impl Drop for Client {
 /// A request in flight. The server executes a session's requests in the order in which they were made.
 #[must_use = "the request may fail"]
 pub struct Pending<T> {
-    receiver: Receiver<Result<Vec<u8>, Error>>,
+    slot: Arc<Slot>,
     decode: Decode<T>,
     shared: Arc<Shared>,
 }
@@ -177,7 +189,7 @@ pub struct Pending<T> {
 impl<T> Pending<T> {
     /// Waits for the reply, and for the listener to handle the events that came before it.
     pub fn wait(self) -> Result<T, Error> {
-        let answer = self.receiver.recv().unwrap_or(Err(Error::ConnectionLoss));
+        let answer = self.slot.take(Duration::MAX).unwrap_or(Err(Error::ConnectionLoss));
         self.shared.events.wait_for_listener(Duration::MAX);
         self.read(answer)
     }
@@ -194,12 +206,12 @@ impl<T> Pending<T> {
     /// Once it has returned the reply, further calls return `None`.
     pub fn wait_for(&self, timeout: Duration) -> Option<Result<T, Error>> {
         let began = Instant::now();
-        let answer = self.receiver.recv_timeout(timeout).ok()?;
+        let answer = self.slot.take(timeout)?;
         self.shared.events.wait_for_listener(timeout.saturating_sub(began.elapsed()));
         Some(self.read(answer))
     }
 
-    fn read(&self, answer: Result<Vec<u8>, Error>) -> Result<T, Error> {
+    fn read(&self, answer: Answer) -> Result<T, Error> {
         Ok((self.decode)(&mut Reader::new(&answer?), &self.shared.options)?)
     }
 }

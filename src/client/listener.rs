@@ -55,8 +55,11 @@ impl EventQueue {
     /// Waits until the tasks that are queued now are done, but no longer than `timeout`. The listener does not wait for
     /// itself.
     pub(crate) fn wait_for_listener(&self, timeout: Duration) {
-        let began = Instant::now();
         let mut state = self.state();
+        if state.running_task_queued_at.is_none() && state.tasks.is_empty() {
+            return;
+        }
+        let began = Instant::now();
         while let Some(oldest) = state.running_task_queued_at.or(state.tasks.front().map(|(queued, _)| *queued)) {
             let time_left = LAG_MAX.saturating_sub(oldest.elapsed()).min(timeout.saturating_sub(began.elapsed()));
             let is_listener = state.thread == Some(thread::current().id());

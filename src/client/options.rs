@@ -62,7 +62,7 @@ impl Options {
 
     /// Prepends the chroot to a path.
     pub fn server_path(&self, path: &str) -> String {
-        if path == "/" && !self.chroot.is_empty() { self.chroot.clone() } else { format!("{}{path}", self.chroot) }
+        if path == "/" && !self.chroot.is_empty() { self.chroot.clone() } else { [&self.chroot, path].concat() }
     }
 
     /// As [`Options::server_path`]; `None` if `path` is relative or has an empty component. The server validates the

@@ -3,7 +3,7 @@
 //! This file does no I/O and reads no clock. `driver.rs` passes in the frames and the time.
 
 use std::collections::VecDeque;
-use std::sync::mpsc::Sender;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringkeeper_wire::base::{ErrorCode, PeerAddress, SessionId, Xid, Zxid};
@@ -11,6 +11,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{EventKind, framed};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
+use super::answer::{Answer, Slot};
 use super::clock::Instant;
 use super::watches::{Watch, Watches};
 use super::{Error, Options};
@@ -87,17 +88,10 @@ pub(crate) struct Request {
     pub record: Vec<u8>,
     /// The watch that it sets, if it succeeds.
     pub watch: Option<(String, Watch)>,
-    pub answer: Sender<Result<Vec<u8>, Error>>,
+    pub slot: Arc<Slot>,
     pub queued_at: Instant,
     /// The request has already been retried after a lost connection.
     pub is_retry: bool,
-}
-
-impl Request {
-    fn finish(self, result: Result<Vec<u8>, Error>) {
-        // The caller may have stopped waiting.
-        let _ = self.answer.send(result);
-    }
 }
 
 #[derive(Default)]
@@ -106,6 +100,10 @@ pub(crate) struct Session {
     pub watches: Watches,
     /// The events that the listener has not received yet.
     pub events: Vec<Event>,
+    /// The answers that their callers have not received yet.
+    pub answers: Vec<(Arc<Slot>, Answer)>,
+    /// How many calls of `Client::batch` are running. Each wakes the thread when it ends.
+    pub open_batches: usize,
     /// The id and password that resume the session on a new connection. A read-only server's session cannot be resumed.
     credentials: Option<(SessionId, Vec<u8>)>,
     is_read_only: bool,
@@ -125,11 +123,13 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn submit(&mut self, request: Request) {
+    /// Returns whether the session's thread must be woken. It sends all queued requests together, so only the first does.
+    pub(crate) fn submit(&mut self, request: Request) -> bool {
         match &self.status.state {
-            State::Ended(error) => request.finish(Err(error.clone())),
+            State::Ended(error) => self.answers.push((request.slot, Err(error.clone()))),
             _ => self.unsent.push_back(request),
         }
+        self.unsent.len() == 1 && self.open_batches == 0
     }
 
     pub(crate) fn is_ended(&self) -> bool {
@@ -254,7 +254,7 @@ impl Session {
             (_, Some((path, watch)), Ok(_)) => self.watches.add(path, watch),
             _ => {}
         }
-        request.finish(result);
+        self.answers.push((request.slot, result));
         Ok(())
     }
 
@@ -277,7 +277,7 @@ impl Session {
         for request in self.in_flight.drain(..).rev().filter_map(|(_, request)| request) {
             // `goes_to_replica` holds for writes and for sync. Only sync is safe to repeat.
             if request.is_retry || request.op.goes_to_replica() && request.op != OpCode::Sync {
-                request.finish(Err(Error::ConnectionLoss));
+                self.answers.push((request.slot, Err(Error::ConnectionLoss)));
             } else {
                 self.unsent.push_front(Request { queued_at: now, is_retry: true, ..request });
             }
@@ -287,14 +287,14 @@ impl Session {
     /// Called while no server is available: fails the requests that have waited for `timeout`.
     pub(crate) fn fail_overdue(&mut self, now: Instant, timeout: Duration, why: &Error) {
         while let Some(request) = self.unsent.pop_front_if(|request| request.queued_at + timeout <= now) {
-            request.finish(Err(why.clone()));
+            self.answers.push((request.slot, Err(why.clone())));
         }
     }
 
     pub(crate) fn end(&mut self, why: Error) {
         self.set_state(State::Ended(why.clone()));
         let sent = self.in_flight.drain(..).filter_map(|(_, request)| request);
-        sent.chain(self.unsent.drain(..)).for_each(|request| request.finish(Err(why.clone())));
+        self.answers.extend(sent.chain(self.unsent.drain(..)).map(|request| (request.slot, Err(why.clone()))));
     }
 
     fn set_state(&mut self, state: State) {
@@ -325,22 +325,25 @@ pub(crate) fn auth_record(scheme: &str, auth: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::{Receiver, channel};
-
     use super::*;
 
-    fn submit(session: &mut Session, op: OpCode) -> Receiver<Result<Vec<u8>, Error>> {
-        let (answer, receiver) = channel();
+    fn submit(session: &mut Session, op: OpCode) -> Arc<Slot> {
+        let slot = Arc::<Slot>::default();
         session.submit(Request {
             code: op.code(),
             op,
             record: Vec::new(),
             watch: None,
-            answer,
+            slot: slot.clone(),
             queued_at: Instant::now(),
             is_retry: false,
         });
-        receiver
+        slot
+    }
+
+    fn answer(session: &mut Session, slot: &Slot) -> Option<Answer> {
+        crate::answer::deliver(session.answers.drain(..));
+        slot.take(Duration::ZERO)
     }
 
     #[test]
@@ -349,13 +352,13 @@ mod tests {
         let (write, read) = (submit(&mut session, OpCode::Create), submit(&mut session, OpCode::GetData));
         session.send(&mut Vec::new());
         session.on_connection_lost(Instant::now());
-        assert_eq!(write.try_recv(), Ok(Err(Error::ConnectionLoss)));
-        assert!(read.try_recv().is_err());
+        assert_eq!(answer(&mut session, &write), Some(Err(Error::ConnectionLoss)));
+        assert_eq!(answer(&mut session, &read), None);
         let mut out = Vec::new();
         session.send(&mut out);
         assert_eq!(out, [0, 0, 0, 8, 0, 0, 0, 3, 0, 0, 0, 4]);
         session.on_connection_lost(Instant::now());
-        assert_eq!(read.try_recv(), Ok(Err(Error::ConnectionLoss)));
+        assert_eq!(answer(&mut session, &read), Some(Err(Error::ConnectionLoss)));
     }
 
     #[test]
