@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use ringkeeper_config::memory::meminfo;
 use ringkeeper_config::{Config, Machine, Outside, Reloaded, Request, assemble};
 
 /// A load can fail for a cause outside the files, such as DNS. It is then repeated after this time.
@@ -34,7 +35,7 @@ impl Drift {
         request: &Request,
         reloaded: impl FnOnce(&Config) -> Result<Reloaded, String>,
     ) -> Option<Vec<String>> {
-        let is_unchanged = |(path, hash): &(PathBuf, Option<u64>)| hash_of(&read(path)) == *hash;
+        let is_unchanged = |(path, hash): &(PathBuf, Option<u64>)| hash_of(path, &read(path)) == *hash;
         let is_current = self.files.as_ref().is_some_and(|files| files.iter().all(is_unchanged));
         // A configuration that came through a pipe cannot be read again.
         let is_pipe = |file: &PathBuf| file.metadata().map_or(file.starts_with("/dev"), |it| !it.is_file());
@@ -73,9 +74,14 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     if path == Path::new("/dev/null") { Ok(Vec::new()) } else { Machine.read_start(path, FILE_BYTES_MAX) }
 }
 
-fn hash_of(content: &io::Result<Vec<u8>>) -> Option<u64> {
-    let mut hasher = DefaultHasher::new();
-    content.as_ref().ok()?.hash(&mut hasher);
+fn hash_of(path: &Path, content: &io::Result<Vec<u8>>) -> Option<u64> {
+    let (mut hasher, content) = (DefaultHasher::new(), content.as_ref().ok()?);
+    if path == Path::new("/proc/meminfo") {
+        // Its other lines change all the time, and the configuration does not depend on them.
+        meminfo(&String::from_utf8_lossy(content), "MemTotal").hash(&mut hasher);
+    } else {
+        content.hash(&mut hasher);
+    }
     Some(hasher.finish())
 }
 
@@ -88,7 +94,7 @@ struct NotingMachine {
 impl Outside for NotingMachine {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let content = read(path);
-        self.files.borrow_mut().push((path.to_owned(), hash_of(&content)));
+        self.files.borrow_mut().push((path.to_owned(), hash_of(path, &content)));
         content
     }
 

@@ -12,6 +12,9 @@ use super::{AclId, Tree, Znode, ZnodeKind};
 /// How many ancestors of a znode are looked at. A deeper znode is revealed only to the super user.
 const DEPTH_MAX: usize = 64;
 
+/// Looking at this many slots costs about as much as returning one znode from a scan.
+const SCAN_STEPS_PER_ZNODE: u32 = 32;
+
 /// A znode with all that the tree knows about it.
 #[derive(Clone, Debug)]
 pub struct ZnodeInfo {
@@ -50,20 +53,28 @@ impl Tree {
             .map(|parent| self.ancestor_acls_from(parent))
     }
 
-    /// Scans `max` slots of the tree's array, starting at `from`. Returns the descendants of `top` among them, and the
-    /// next `from` if the scan is unfinished.
+    /// Returns up to `max` descendants of `top`, whose slots in the tree's array are the first at or after `from`. Also
+    /// returns the next `from` if the scan is unfinished.
     pub fn scan(&self, top: &str, from: u32, max: u32) -> (Vec<ZnodeInfo>, Option<u32>) {
         let Some(top_slot) = self.slot_of(top) else { return (Vec::new(), None) };
-        // If the whole subtree fits into one batch, walk it directly.
-        if from == 0 && self.slab.child_state(self.slab.at(top_slot)).descendant_count <= max {
-            return (self.below(top_slot).map(|slot| self.info_at(slot)).collect(), None);
-        }
-        let end = self.slab.end().min(from.saturating_add(max));
-        let is_below = |slot: &u32| {
-            self.slab.at(*slot).node.as_ref().is_some_and(|it| path::is_below(it.path_bytes(), top.as_bytes()))
+        let steps = max.saturating_mul(SCAN_STEPS_PER_ZNODE);
+        // Both ways find the same slots, so a subtree may change its size between two calls.
+        let (mut slots, end) = if self.slab.child_state(self.slab.at(top_slot)).descendant_count <= steps {
+            (Vec::from_iter(self.below(top_slot).filter(|slot| *slot >= from)), self.slab.end())
+        } else {
+            let end = self.slab.end().min(from.saturating_add(steps));
+            let is_below = |slot: &u32| {
+                self.slab.at(*slot).node.as_ref().is_some_and(|it| path::is_below(it.path_bytes(), top.as_bytes()))
+            };
+            (Vec::from_iter((from..end).filter(is_below).take(max as usize + 1)), end)
         };
-        let found = (from..end).filter(is_below).map(|slot| self.info_at(slot));
-        (found.collect(), (end < self.slab.end()).then_some(end))
+        let mut next = (end < self.slab.end()).then_some(end);
+        if slots.len() > max as usize {
+            next = Some(*slots.select_nth_unstable(max as usize).1);
+            slots.truncate(max as usize);
+            slots.sort_unstable();
+        }
+        (slots.into_iter().map(|slot| self.info_at(slot)).collect(), next)
     }
 
     /// Returns up to `max` ephemerals, and the cursor for the next call. Start with `from` as `None`.

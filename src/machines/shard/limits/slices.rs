@@ -138,7 +138,8 @@ impl ReadHandler<'_> {
         while has_more && visited_count < self.settings.entries_at_once && reply.len() - start < SLICE_BYTES {
             has_more = listing.next(NAMES_AT_ONCE.min(self.settings.entries_at_once - visited_count), |name| {
                 visited_count += 1;
-                if name.starts_with(&**prefix) {
+                // Comparing with an empty string can take 100 ns, because of its dangling pointer.
+                if prefix.is_empty() || name.starts_with(&**prefix) {
                     *count += 1;
                     *name_bytes += name.len();
                     Writer(reply).string(name);

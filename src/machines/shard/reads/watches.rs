@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_state::tree::{AclId, acl};
+use ringkeeper_state::tree::{AclId, PREFETCHED, acl};
 use ringkeeper_state::watch::{Mode, WatchTable, Watcher, WatcherKind};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Perms, Zxid, limits, path};
 use ringkeeper_wire::codec::reply::{self, EventKind};
@@ -78,15 +78,14 @@ impl ReadHandler<'_> {
         let count = rest.watches.len().min(limits::WATCHES_AT_ONCE);
         self.clients.budget.charge(count as Cost * WATCH_COST);
         let verdicts = acl::Verdicts::default();
-        for (list, at) in rest.watches.drain(..count) {
-            self.restore_watch(
-                conn,
-                list,
-                &rest.paths[at.start as usize..at.end as usize],
-                rest.last_seen_zxid,
-                &verdicts,
-            );
+        let path_at = |at: &Range<u32>| &rest.paths[at.start as usize..at.end as usize];
+        for group in rest.watches.make_contiguous()[..count].chunks(PREFETCHED) {
+            self.committed.tree.prefetch(group.iter().map(|(_, at)| path_at(at).as_bytes()));
+            for (list, at) in group {
+                self.restore_watch(conn, *list, path_at(at), rest.last_seen_zxid, &verdicts);
+            }
         }
+        rest.watches.drain(..count);
         let c = self.clients.conns.get_mut(conn)?;
         if !rest.watches.is_empty() {
             schedule_send(c, out);
