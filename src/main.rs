@@ -47,7 +47,8 @@ fn run(Cli { command, log }: Cli) -> Outcome<ExitCode> {
     cli::manual::offer_to_console();
     let serve = |request| tools::serve::run(request, log::follow);
     match command {
-        Command::Serve(args) => serve(args.request()?),
+        Command::Serve(args) if args.temporary => tools::serve::run_temporary(),
+        Command::Serve(args) => serve(args.configured.request()?),
         Command::Container(args) => tools::container::run(&args, serve),
         Command::Health(args) => tools::health::run(&args),
         Command::Adopt(args) => tools::adopt::run(&args),

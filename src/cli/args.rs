@@ -33,7 +33,7 @@ pub(crate) enum LogFormat {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a server; by default standalone on 127.0.0.1:2181, with data in ./ringkeeper-data.
-    Serve(ringkeeper_tools::serve::ServeArgs),
+    Serve(ringkeeper_tools::serve::ServeCommand),
     /// Validate a zoo.cfg, and print the effective settings and warnings.
     CheckConfig(ringkeeper_tools::check::CheckArgs),
     /// Recommend changes for lower latency, from this host or from running servers; changes nothing.

@@ -255,6 +255,9 @@ pub(crate) fn without_fallback(warning: &str) -> &str {
 }
 
 fn example(key: &Key) -> String {
-    let default = if key.default.is_empty() { "2181" } else { key.default };
-    format!("write decimal digits, for example {}={default}", key.name)
+    match key.default {
+        "" if key.name.ends_with("Port") => format!("write decimal digits, for example {}=2181", key.name),
+        "" => format!("write only decimal digits, without a unit: {}", key.doc),
+        default => format!("write decimal digits, for example {}={default}", key.name),
+    }
 }

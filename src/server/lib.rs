@@ -71,4 +71,4 @@ pub use start::log::Log;
 pub use start::reload::Source;
 pub use start::serve::ServeError;
 pub use start::signals::spawn_without_signals;
-pub use start::test_server::TestServer;
+pub use start::test_server::{TestServer, run_temporary};

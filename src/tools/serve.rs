@@ -1,9 +1,12 @@
 //! `serve`: runs a server. A flag such as `--client-port` is treated as a zoo.cfg setting with the highest precedence.
 
+use std::io::Write;
+
 use clap::Args;
 use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::{Config, ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place, Request, Setting};
 use ringkeeper_server::{Log, ServeError};
+use ringkeeper_sys::output::Stream;
 
 use crate::check;
 use crate::error::{CommandError, Explain, Outcome};
@@ -35,6 +38,20 @@ pub struct ServeArgs {
     /// CPU of the thread that orders and replicates writes, for example 0 (ringkeeper.replicationCpu).
     #[arg(long, value_name = "CPU")]
     pub replication_cpu: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct ServeCommand {
+    #[command(flatten)]
+    pub configured: ServeArgs,
+    /// Start an empty server for tests on a free port, print its address, and delete its data when it stops.
+    #[arg(long, conflicts_with = "ServeArgs")]
+    pub temporary: bool,
+}
+
+pub fn run_temporary() -> Outcome {
+    let print = |address: &str| Stream.write_all(format!("{address}\n").as_bytes());
+    ringkeeper_server::run_temporary(print).map_err(|error| CommandError::new("RK1303", error).about("--temporary"))
 }
 
 impl ServeArgs {

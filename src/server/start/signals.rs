@@ -1,7 +1,7 @@
 //! Waits for SIGINT and SIGTERM, and for SIGHUP.
 
 use std::io;
-use std::os::fd::{AsFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -52,6 +52,12 @@ impl StopSignals {
 
 /// Receives SIGHUP. Create it before any other thread starts.
 pub(crate) struct ReloadSignal(OwnedFd);
+
+impl AsFd for ReloadSignal {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
 
 impl ReloadSignal {
     pub(crate) fn take() -> io::Result<ReloadSignal> {

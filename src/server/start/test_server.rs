@@ -17,6 +17,7 @@ use tempfile::TempDir;
 
 use super::configure::run_embedded;
 use super::serve::ServeError;
+use super::signals::{ReloadSignal, StopSignals};
 
 /// Session timeouts from 0.2 to 60 s, and a small journal that needs no fast disk.
 const DEFAULTS: [(&str, &str); 7] = [
@@ -69,6 +70,16 @@ impl Outside for OnlyAccessFile {
     fn variable(&self, _: &str) -> Option<String> {
         None
     }
+}
+
+/// Runs a [`TestServer`] until the process gets SIGINT, SIGTERM or SIGHUP. `on_ready` gets its connect string.
+pub fn run_temporary(on_ready: impl FnOnce(&str) -> io::Result<()>) -> io::Result<()> {
+    // SIGHUP would end the process, and leave the data behind.
+    let (signals, hangup) = (StopSignals::take()?, ReloadSignal::take()?);
+    let mut server = TestServer::start()?;
+    on_ready(&server.connect_string())?;
+    signals.wait(hangup, None)?;
+    server.stop()
 }
 
 impl TestServer {

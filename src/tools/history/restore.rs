@@ -147,7 +147,13 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn read_into(&self, current: &mut CurrentSubtree, top: &str, depth: Option<u32>) -> Outcome {
-        let options = WalkOptions { depth: depth.map(|it| it as usize), data: true, acl: true, skips_system: true };
+        let options = WalkOptions {
+            depth: depth.map(|it| it as usize),
+            data: true,
+            acl: true,
+            skips_system: true,
+            by_path: false,
+        };
         let mut walk = Walk::new(&self.client, top, options);
         for visit in walk.by_ref() {
             match visit {
@@ -189,7 +195,9 @@ impl<'a> Target<'a> {
             self.shell.confirm(|| effect)?;
             // Read the subtree again, and make sure that the plan is still the one that the user confirmed. The version
             // checks of the writes would miss a new child, a new ACL, and a znode that was deleted and created again.
-            if !self.only_missing && plan(past_state, self.read()?.subtree()).fingerprint() != previewed.fingerprint() {
+            // With `--yes`, no time has passed in which a second read could find more.
+            let has_waited = !self.only_missing && !self.shell.flags.yes;
+            if has_waited && plan(past_state, self.read()?.subtree()).fingerprint() != previewed.fingerprint() {
                 let path = self.shell.options.client_path(&self.path);
                 let error = unchanged("RK8021", format!("{path} has changed since the difference was shown"));
                 return Err(Kind::Conflict.because(error.hint("run the command again, or add --only-missing")));

@@ -5,7 +5,7 @@ use ringkeeper_remote::ConnectArgs;
 
 use super::output::Format;
 use super::past::When;
-use super::{acl, browse, copy, lock, show, top, watch, write};
+use super::{acl, browse, copy, grep, lock, quota, show, top, watch, write};
 use crate::error::Form;
 
 #[derive(Debug, Args)]
@@ -71,7 +71,7 @@ pub(crate) enum Command {
     #[command(after_help = "Example: find /app --name 'task-*' --older 7d")]
     Find(browse::Find),
     /// Search the values of a subtree
-    Grep(browse::Grep),
+    Grep(grep::Grep),
     /// Count the znodes and bytes below each child, largest first
     Du(browse::Du),
     /// Print a value
@@ -89,6 +89,9 @@ pub(crate) enum Command {
     Create(write::Create),
     /// Change a value
     Set(write::Set),
+    /// Create a znode, or overwrite its value
+    #[command(after_help = "Example: put -p /app/config --file config.json")]
+    Put(write::Put),
     /// Create znodes, or rewrite their values to trigger watches
     Touch(write::Touch),
     /// Edit a value in $EDITOR, without overwriting a concurrent change
@@ -99,6 +102,9 @@ pub(crate) enum Command {
     /// Print or change a znode's ACL
     #[command(after_help = "Example: acl -r /app auth::cdrwa world:anyone:r")]
     Acl(acl::AclArgs),
+    /// List, set and remove quotas
+    #[command(subcommand, after_help = "Example: quota set /app --znodes 10000 --bytes 50M")]
+    Quota(quota::Quota),
     /// Apply several changes in one atomic transaction
     #[command(after_help = "Example: txn 'check /app 3' 'set /app/mode blue' 'rm /app/old'")]
     Txn {

@@ -1,19 +1,19 @@
-//! Commands that look through many znodes: ls, tree, du, find, grep.
+//! Commands that look through many znodes: ls, tree, du, find.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use clap::Args;
-use regex_lite::{Regex, RegexBuilder};
 use ringkeeper_client::{Client, Error, pipelined};
 use ringkeeper_wire::base::{ErrorCode, Stat, path};
 use ringkeeper_wire::codec::extension::Details;
 use unicode_width::UnicodeWidthStr;
 
 use super::context::Shell;
-use super::failure::{Kind, NEGATIVE_RESULT};
+use super::failure::Kind;
 use super::output::{Cell, Format, Output, Style, screen, start_progress};
 use super::past::{self, When};
+use super::pattern::Pattern;
 use super::walk::{Visit, Walk, WalkOptions, each_readable};
 use super::{paths, signals, text};
 use crate::error::{Explain, Outcome};
@@ -162,14 +162,15 @@ fn columns(out: Output, listed: Vec<Listed>) -> Outcome {
     let names: Vec<_> = listed.into_iter().map(marked).collect();
     let width = names.iter().map(|(name, _)| name.width()).max().unwrap_or(0) + 2;
     let rows = names.len().div_ceil((screen().0 / width).max(1));
-    (0..rows).try_for_each(|row| {
+    let print_row = |row: usize| {
         signals::check()?;
         let cells = names[row..]
             .iter()
             .step_by(rows)
             .map(|(name, style)| out.paint(*style, name) + &" ".repeat(width - name.width()));
         out.line(cells.collect::<String>().trim_end())
-    })
+    };
+    out.batched(|| (0..rows).try_for_each(print_row))
 }
 
 #[derive(Debug, Args)]
@@ -188,8 +189,9 @@ pub(crate) struct Tree {
 
 pub(super) fn tree(shell: &Shell, args: &Tree) -> Outcome {
     let (root, out) = (shell.path(&args.path)?, shell.out());
-    // For each ancestor, its part of the indentation: a vertical line if more of its siblings follow.
-    let mut indents: Vec<&str> = Vec::new();
+    // Each ancestor adds to the indentation: a vertical line if more of its siblings follow. `indent_ends` has the length
+    // that the indentation has below each of them.
+    let (mut indentation, mut indent_ends) = (String::new(), Vec::new());
     let draw = |visit: Visit| {
         let (value, children) = (Cell::Data(visit.data.unwrap_or_default()), visit.stat.num_children);
         if out.format == Format::Json {
@@ -201,9 +203,12 @@ pub(super) fn tree(shell: &Shell, args: &Tree) -> Outcome {
             (_, false) => (path::name(&visit.path), "├── ", "│   "),
             (_, true) => (path::name(&visit.path), "└── ", "    "),
         };
-        indents.truncate(visit.depth);
-        let mut line = out.paint(Style::Dim, &(indents.concat() + branch)) + &out.paint(Style::of(&visit.stat), name);
-        indents.push(indent);
+        indent_ends.truncate(visit.depth);
+        indentation.truncate(indent_ends.last().copied().unwrap_or(0));
+        let mut line = out.paint_trusted(Style::Dim, [&indentation, branch].concat());
+        line += &out.paint(Style::of(&visit.stat), name);
+        indentation += indent;
+        indent_ends.push(indentation.len());
         if args.depth == Some(visit.depth) && children > 0 {
             line += &out.paint(Style::Dim, &format!(" (+{children})"));
         }
@@ -215,10 +220,10 @@ pub(super) fn tree(shell: &Shell, args: &Tree) -> Outcome {
     if args.when.is_past() {
         let former = args.when.read_existing(shell, &root, args.depth)?;
         let hidden = former.hidden.iter().map(|path| Err(past::hidden(path)));
-        return each_readable(former.visits.into_iter().map(Ok).chain(hidden), draw);
+        return each_readable(former.visits.into_iter().map(Ok).chain(hidden), out, draw);
     }
     let options = WalkOptions { depth: args.depth, data: args.values, ..WalkOptions::default() };
-    Walk::new(&*shell.client()?, &root, options).each_readable(draw)
+    Walk::new(&*shell.client()?, &root, options).each_readable(out, draw)
 }
 
 #[derive(Debug, Args)]
@@ -238,7 +243,7 @@ pub(super) fn du(shell: &Shell, args: &Du) -> Outcome {
     // `sums` has the bytes, znode count and path of each output row. `enclosing_rows` indexes the rows that contain
     // this znode.
     let (mut sums, mut enclosing_rows) = (Vec::<(i64, i64, String)>::new(), Vec::new());
-    let walked = Walk::new(&client, &root, WalkOptions::default()).each_readable(|visit| {
+    let walked = Walk::new(&client, &root, WalkOptions::default()).each_readable(shell.out(), |visit| {
         enclosing_rows.truncate(visit.depth);
         if visit.depth <= args.depth {
             enclosing_rows.push(sums.len());
@@ -265,10 +270,10 @@ pub(crate) struct Find {
     path: String,
     /// Match names against this pattern, with * and ?
     #[arg(long, value_parser = glob, value_name = "PATTERN")]
-    name: Option<Regex>,
+    name: Option<Pattern>,
     /// Match paths against this regular expression
-    #[arg(long)]
-    regex: Option<Regex>,
+    #[arg(long, value_parser = |text: &str| Pattern::new(text, false, false))]
+    regex: Option<Pattern>,
     /// Only ephemeral znodes
     #[arg(short, long)]
     ephemeral: bool,
@@ -298,19 +303,19 @@ fn owner(text: &str) -> Result<u64, &'static str> {
         .or_else(|_| Ok(crate::parse_session(text)?.0.cast_unsigned()))
 }
 
-fn glob(pattern: &str) -> Result<Regex, regex_lite::Error> {
+fn glob(pattern: &str) -> Result<Pattern, regex_lite::Error> {
     let part = |c: char| match c {
         '*' => ".*".to_owned(),
         '?' => ".".to_owned(),
         c => regex_lite::escape(&c.to_string()),
     };
-    Regex::new(&format!("^{}$", pattern.chars().map(part).collect::<String>()))
+    Pattern::new(&format!("^{}$", pattern.chars().map(part).collect::<String>()), false, false)
 }
 
 impl Find {
     fn matches(&self, path: &str, stat: &Stat) -> bool {
-        self.name.as_ref().is_none_or(|name| name.is_match(path::name(path)))
-            && self.regex.as_ref().is_none_or(|regex| regex.is_match(path))
+        self.name.as_ref().is_none_or(|name| name.is_in(path::name(path)))
+            && self.regex.as_ref().is_none_or(|regex| regex.is_in(path))
             && (!self.ephemeral || stat.ephemeral_owner.0 != 0)
             && self.owner.is_none_or(|owner| owner == stat.ephemeral_owner.0 as u64)
             && self.newer.is_none_or(|time| text::age(stat.mtime) <= time)
@@ -322,61 +327,10 @@ impl Find {
 
 pub(super) fn find(shell: &Shell, args: &Find) -> Outcome {
     let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
-    Walk::new(&client, &root, WalkOptions { depth: args.depth, ..WalkOptions::default() }).each_readable(|visit| {
+    Walk::new(&client, &root, WalkOptions { depth: args.depth, ..WalkOptions::default() }).each_readable(out, |visit| {
         if args.matches(&visit.path, &visit.stat) {
             out.row(&["path"], &[Cell::Text(visit.path, Style::of(&visit.stat))])?;
         }
         Ok(())
     })
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Grep {
-    /// A regular expression
-    pattern: String,
-    #[arg(default_value = ".")]
-    path: String,
-    /// Ignore the case of ASCII letters
-    #[arg(short, long)]
-    ignore_case: bool,
-    /// Treat the pattern as literal text
-    #[arg(short = 'F', long)]
-    fixed: bool,
-    /// Print only the paths
-    #[arg(short, long)]
-    list: bool,
-}
-
-pub(super) fn grep(shell: &Shell, args: &Grep) -> Outcome {
-    let pattern = if args.fixed { regex_lite::escape(&args.pattern) } else { args.pattern.clone() };
-    let regex = RegexBuilder::new(&pattern).case_insensitive(args.ignore_case).build();
-    let regex = regex.map_err(|error| Kind::Usage.because(format!("{pattern}: {error}; -F searches plain text")))?;
-    let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
-    // Exit with code 1 unless a line matches.
-    let mut outcome = Err(NEGATIVE_RESULT);
-    Walk::new(&client, &root, WalkOptions { data: true, ..WalkOptions::default() }).each_readable(|visit| {
-        let value = String::from_utf8_lossy(visit.data.as_deref().unwrap_or_default());
-        for (line, found) in value.lines().filter_map(|line| Some((line, regex.find(line)?))) {
-            outcome = Ok(());
-            if args.list {
-                return out.row(&["path"], &[Cell::text(&visit.path)]);
-            } else if out.format == Format::Table {
-                // A value is often one very long line.
-                let from = line.floor_char_boundary(found.start().saturating_sub(40));
-                let before = format!(": {}{}", if from > 0 { "…" } else { "" }, &line[from..found.start()]);
-                let after = text::shorten(&line[found.end()..], 60);
-                let parts = [
-                    (Style::Cyan, &*visit.path),
-                    (Style::Normal, &before),
-                    (Style::Red, found.as_str()),
-                    (Style::Normal, &after),
-                ];
-                out.line(&parts.map(|(style, text)| out.paint(style, text)).concat())?;
-            } else {
-                out.row(&["path", "line"], &[Cell::text(&visit.path), Cell::text(line)])?;
-            }
-        }
-        Ok(())
-    })?;
-    outcome
 }

@@ -32,6 +32,7 @@ mod copy;
 mod edit;
 mod exposure;
 pub(crate) mod failure;
+mod grep;
 mod installation;
 mod java_login;
 mod job;
@@ -41,7 +42,9 @@ pub(crate) mod output;
 mod past;
 mod path_rates;
 pub(crate) mod paths;
+mod pattern;
 mod prompt;
+mod quota;
 mod server_info;
 pub(crate) mod show;
 pub(crate) mod signals;
@@ -105,16 +108,18 @@ fn execute(shell: &Shell, command: Command) -> Outcome {
         Command::Ls(args) => browse::ls(shell, &args),
         Command::Tree(args) => browse::tree(shell, &args),
         Command::Find(args) => browse::find(shell, &args),
-        Command::Grep(args) => browse::grep(shell, &args),
+        Command::Grep(args) => grep::grep(shell, &args),
         Command::Du(args) => browse::du(shell, &args),
         Command::Cat(args) => show::cat(shell, &args),
         Command::Stat { path, when } => show::stat(shell, &path, &when),
         Command::Create(args) => write::create(shell, &args),
         Command::Set(args) => write::set(shell, &args),
+        Command::Put(args) => write::put(shell, &args),
         Command::Touch(args) => write::touch(shell, &args),
         Command::Edit { path } => edit::edit(shell, &path),
         Command::Rm(args) => write::rm(shell, &args),
         Command::Acl(args) => acl::acl(shell, &args),
+        Command::Quota(command) => quota::quota(shell, &command),
         Command::Txn { operations } => txn::txn(shell, operations),
         Command::Cp { recursive, ends } => copy::cp(shell, &ends, recursive),
         Command::Mv { source, target } => copy::mv(shell, &source, &target),

@@ -1,6 +1,7 @@
 //! Prints the results of shell commands as a table, as plain text or as JSON.
 //! Only results go to standard output. Messages and progress go to standard error, through [`note`].
 
+use std::cell::RefCell;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -170,25 +171,60 @@ impl Output {
 
     /// Escapes control characters in `text`, and applies the style if colours are on.
     pub(crate) fn paint(self, style: Style, text: &str) -> String {
-        let (text, style) = (sanitize(text, "\t"), style.ansi());
+        self.paint_trusted(style, sanitize(text, "\t"))
+    }
+
+    /// As [`Output::paint`], for text without control characters.
+    pub(crate) fn paint_trusted(self, style: Style, text: String) -> String {
+        let style = style.ansi();
         if self.has_colour { format!("{style}{text}{style:#}") } else { text }
     }
 
+    /// Runs `print`, and writes what it prints in large pieces. It must call [`Output::flush`] before it waits.
+    pub(crate) fn batched(self, print: impl FnOnce() -> Outcome) -> Outcome {
+        BATCH.set(Some(Vec::new()));
+        let outcome = print();
+        let flushed = self.flush();
+        BATCH.set(None);
+        outcome.and(flushed)
+    }
+
+    pub(crate) fn flush(self) -> Outcome {
+        let batch = BATCH.with_borrow_mut(|batch| batch.as_mut().map(std::mem::take));
+        batch.filter(|batch| !batch.is_empty()).map_or(Ok(()), |batch| self.write(&batch))
+    }
+
     pub(crate) fn bytes(self, bytes: &[u8]) -> Outcome {
+        self.print(&[bytes])
+    }
+
+    fn print(self, parts: &[&[u8]]) -> Outcome {
+        let append = |batch: &mut Vec<u8>| {
+            parts.iter().for_each(|part| batch.extend_from_slice(part));
+            batch.len()
+        };
+        match BATCH.with_borrow_mut(|batch| batch.as_mut().map(append)) {
+            None => self.write(&parts.concat()),
+            Some(BATCH_BYTES..) => self.flush(),
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn write(self, bytes: &[u8]) -> Outcome {
         let written = output::Stream.write_all(bytes);
         HAS_LOST_READER.fetch_or(written.is_err(), Ordering::Relaxed);
         Ok(if self.fails_on_closed_pipe { written } else { output::ignore_closed_pipe(written) }?)
     }
 
     pub(crate) fn line(self, line: &str) -> Outcome {
-        self.bytes(format!("{line}\n").as_bytes())
+        self.print(&[line.as_bytes(), b"\n"])
     }
 
     pub(crate) fn json(self, value: &Value) -> Outcome {
         self.line(&json_text(value))
     }
 
-    /// Prints one row at once, for results that are streamed.
+    /// Prints one row, for results that are streamed.
     pub(crate) fn row(self, keys: &[&str], row: &[Cell]) -> Outcome {
         self.line(&self.render_row(keys, row))
     }
@@ -244,6 +280,13 @@ impl Output {
             })
         })
     }
+}
+
+const BATCH_BYTES: usize = 64 << 10;
+
+thread_local! {
+    /// The unwritten output, within [`Output::batched`].
+    static BATCH: RefCell<Option<Vec<u8>>> = const { RefCell::new(None) };
 }
 
 static HAS_LOST_READER: AtomicBool = AtomicBool::new(false);

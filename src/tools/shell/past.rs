@@ -50,7 +50,15 @@ impl When {
         let visit = |it: ringkeeper_history::answers::Znode| {
             let depth = within(&top, &it.path)?.split('/').filter(|name| !name.is_empty()).count();
             let data = it.value.map(Into::into);
-            Some(Visit { path: to_client_path(&it.path), depth, is_last: false, stat: it.stat, data, acl: it.acl })
+            Some(Visit {
+                path: to_client_path(&it.path),
+                depth,
+                precedes_wait: false,
+                is_last: false,
+                stat: it.stat,
+                data,
+                acl: it.acl,
+            })
         };
         let mut visits: Vec<Visit> = past.znodes.into_iter().filter_map(visit).collect();
         visits.sort_unstable_by(|a, b| a.path.split('/').cmp(b.path.split('/')));

@@ -24,7 +24,7 @@ pub(crate) fn resolve(cwd: &str, typed: &str) -> Outcome<String> {
 pub(crate) fn join(parent: &str, below: &str) -> String {
     match below.trim_start_matches('/') {
         "" => parent.to_owned(),
-        below => format!("{}/{below}", parent.trim_end_matches('/')),
+        below => [parent.trim_end_matches('/'), "/", below].concat(),
     }
 }
 

@@ -259,6 +259,7 @@ fn without_secrets(action: &PromptCommand, text: &str) -> String {
     match &**command {
         Command::Create(args) => format!("create {} ", escape(&args.node.path)),
         Command::Set(args) => format!("set {} ", escape(&args.path)),
+        Command::Put(args) => format!("put {} ", escape(&args.path)),
         Command::Acl(args) if !args.entries.is_empty() => format!("acl {} ", escape(&args.path)),
         Command::Watch(args) if !args.program.is_empty() => String::new(),
         Command::Txn { .. } | Command::Grep(_) | Command::Lock(_) | Command::Elect(_) => String::new(),

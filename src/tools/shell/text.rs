@@ -11,6 +11,9 @@ const TIME_UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m",
 /// Escapes control characters, except those in `kept`. Names and values come from untrusted clients, and must not steer
 /// the terminal or forge a line.
 pub(crate) fn sanitize(text: &str, kept: &str) -> String {
+    if text.bytes().fold(true, |is_plain, byte| is_plain & (b' '..=b'~').contains(&byte)) {
+        return text.to_owned();
+    }
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
         let is_bidi_control = matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

@@ -1,4 +1,4 @@
-//! Commands that change znodes: create, set, touch, rm.
+//! Commands that change znodes: create, set, put, touch, rm.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -15,7 +15,7 @@ use super::output::{Cell, Format};
 use super::server_info::{Scope, ServerInfo};
 use super::text::{self, plural};
 use super::walk::{Walk, WalkOptions};
-use super::{acl, batch, exposure, paths};
+use super::{acl, batch, exposure, paths, signals};
 use crate::error::{Explain, Outcome};
 
 /// Far above any `jute.maxbuffer` in use.
@@ -199,9 +199,58 @@ pub(super) fn set(shell: &Shell, args: &Set) -> Outcome {
     if shell.may_write([("set", path.as_str())])? {
         let size = data.len();
         let stat = with_write_context(shell.client()?.set(&path, Some(data), version).wait(), &path, size)?;
-        if shell.out().format == Format::Json {
-            shell.out().row(&["path", "version"], &[Cell::text(path), Cell::Count(stat.version.into())])?;
+        print_version(shell, path, stat.version)?;
+    }
+    Ok(())
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Put {
+    pub path: String,
+    #[command(flatten)]
+    content: Content,
+    /// Create missing parents, too
+    #[arg(short, long)]
+    parents: bool,
+    /// An ACL entry for a new znode; may be repeated. An existing znode keeps its ACL [default: world:anyone:cdrwa]
+    #[arg(long, value_parser = acl::parse, value_name = "SCHEME:ID:PERMS")]
+    acl: Vec<Acl>,
+    /// Create an open znode even below a znode that not everyone may read
+    #[arg(long, conflicts_with = "acl")]
+    no_acl: bool,
+}
+
+pub(super) fn put(shell: &Shell, args: &Put) -> Outcome {
+    let data = args.content.read()?.ok_or_else(|| Kind::Usage.because("put needs a value, or --file"))?;
+    let (path, client) = (shell.path(&args.path)?, shell.client()?);
+    if !shell.may_write([("put", path.as_str())])? {
+        return Ok(());
+    }
+    let acl = if args.acl.is_empty() { OPEN_ACL.to_vec() } else { args.acl.clone() };
+    let node = NewNode { acl, ..NewNode::new(&path, &data) };
+    // Another client may create or delete the znode between the two requests.
+    let version = loop {
+        match client.set(&path, node.data.clone(), ANY_VERSION).found().transpose() {
+            Some(set) => break with_write_context(set, &path, data.len())?.version,
+            None => signals::check()?,
         }
+        // A user who expects to overwrite a protected value must not publish it instead. So the check of `create -p`
+        // applies to every new znode.
+        let has_parent = || path::parent(&path).is_none_or(|parent| client.stat(parent, false).found() != Ok(None));
+        if args.parents || has_parent() {
+            create_parents(&client, &node, !args.acl.is_empty(), args.no_acl)?;
+        }
+        match create_node(shell, node.clone()) {
+            Err(failure) if failure.is(Kind::Exists) => {}
+            created => break created.map(|_| 0)?,
+        }
+    };
+    print_version(shell, path, version)
+}
+
+fn print_version(shell: &Shell, path: String, version: i32) -> Outcome {
+    if shell.out().format == Format::Json {
+        shell.out().row(&["path", "version"], &[Cell::text(path), Cell::Count(version.into())])?;
     }
     Ok(())
 }

@@ -3,11 +3,14 @@
 use clap::error::{ContextKind, ContextValue, Error};
 
 /// Each command or option that this shell lacks, with advice on what to use instead.
-const HINTS: [(&str, &str); 17] = [
+const HINTS: [(&str, &str); 20] = [
     ("deleteall", "`rm -r PATH` deletes a subtree"),
     ("rmr", "`rm -r PATH` deletes a subtree"),
     ("getAcl", "`acl PATH` prints an ACL"),
     ("setAcl", "`acl PATH ENTRY...` changes an ACL"),
+    ("setquota", "`quota set PATH --znodes COUNT --bytes SIZE` limits a subtree"),
+    ("listquota", "`quota list` shows the usage and the limits"),
+    ("delquota", "`quota rm PATH` removes a quota"),
     ("addauth", "give --user and --password-file; at the prompt, `login USER`"),
     ("getAllChildrenNumber", "`du PATH` counts a subtree"),
     ("getEphemerals", "`find` lists znodes by their owner"),

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use ringkeeper_history::undo::{is_system, upwards};
+use ringkeeper_history::undo::{Node, is_system, upwards};
 use ringkeeper_state::tree::acl::redact;
+use serde::{Deserialize, Serialize};
 
-use super::plan::{CopyNode, CopyStep, Subtree, plan};
-use super::{CopyArgs, Location};
+use super::plan::{CopyNode, Subtree};
+use super::spool::Spool;
+use super::{CopyArgs, Location, Nodes, with_root};
 use crate::error::{Form, Outcome};
 use crate::shell::acl;
 use crate::shell::context::Shell;
@@ -39,16 +41,17 @@ pub(crate) fn diff(shell: &Shell, args: &Diff) -> Outcome {
     if args.when.is_past() {
         return diff_with_past(shell, &ends, &args.when);
     }
-    let read = |end| {
-        let mut tree = Location::open(shell, end)?.read_existing(ends.walk_options())?;
-        tree.retain(|_, entry| !entry.is_ephemeral());
-        if tree.is_empty() {
-            Err(Kind::Usage.because(format!("{end} is ephemeral; cat prints its value")))
-        } else {
-            Ok(tree)
-        }
-    };
-    print(shell, &read(&ends.source)?, &read(&ends.target)?)
+    let (source, target) = (Location::open(shell, &ends.source)?, Location::open(shell, &ends.target)?);
+    let (old, new) = (source.stream(ends.walk_options())?, target.stream(ends.walk_options())?);
+    print(shell, persistent(&source, &ends.source, old)?, persistent(&target, &ends.target, new)?)
+}
+
+fn persistent<'a>(location: &Location, name: &str, mut nodes: Nodes<'a>) -> Outcome<Nodes<'a>> {
+    let root = location.take_root(&mut nodes)?;
+    if root.1.is_ephemeral() {
+        return Err(Kind::Usage.because(format!("{name} is ephemeral; cat prints its value")));
+    }
+    Ok(with_root(root, Box::new(nodes.filter(|read| !read.as_ref().is_ok_and(|(_, node)| node.is_ephemeral())))))
 }
 
 fn is_path(end: &str) -> bool {
@@ -88,7 +91,7 @@ fn diff_with_past(shell: &Shell, ends: &CopyArgs, when: &When) -> Outcome {
         let is_same = |now: &&CopyNode| redact(&now.acl) == then.acl || redact(&then.acl) == now.acl;
         new.get(path).filter(is_same).into_iter().for_each(|now| then.acl.clone_from(&now.acl));
     }
-    let outcome = print(shell, &old, &new);
+    let outcome = print(shell, Box::new(old.into_iter().map(Ok)), Box::new(new.into_iter().map(Ok)));
     if hidden.is_empty() {
         return outcome;
     }
@@ -111,19 +114,56 @@ fn read_past(shell: &Shell, end: &str, when: &When) -> Outcome<(Subtree, BTreeSe
     ))
 }
 
-fn print(shell: &Shell, old: &Subtree, new: &Subtree) -> Outcome {
-    let (mut steps, out) = (plan(old, new), shell.out());
-    steps.sort_by_key(|(path, _)| *path);
-    for (path, step) in &steps {
-        let (word, style, details) = match step {
-            CopyStep::Create(_) => ("added", Style::Green, String::new()),
-            CopyStep::Delete(_) => ("removed", Style::Red, String::new()),
-            CopyStep::Set { old, new } => ("changed", Style::Yellow, difference(old.bytes(), new.bytes())),
-            CopyStep::SetAcl { old, new } => {
-                ("acl", Style::Yellow, format!("-{}\n+{}", acl::list(&old.acl), acl::list(&new.acl)))
-            }
+#[derive(Serialize, Deserialize)]
+enum Change {
+    Added,
+    Removed,
+    Value(String),
+    Acl(String),
+}
+
+/// Prints nothing unless both sides can be read to their ends.
+fn print(shell: &Shell, mut old: Nodes<'_>, mut new: Nodes<'_>) -> Outcome {
+    let mut spool = Spool::new(None);
+    let (mut before, mut after) = (old.next().transpose()?, new.next().transpose()?);
+    loop {
+        let order = match (&before, &after) {
+            (None, None) => break,
+            (Some((one, _)), Some((other, _))) => one.cmp(other),
+            (one, other) => one.is_none().cmp(&other.is_none()),
         };
-        print_difference(out, (word, style), path, &details)?;
+        match (before.as_ref().filter(|_| order.is_le()), after.as_ref().filter(|_| order.is_ge())) {
+            (Some((path, old)), Some((_, new))) => {
+                if !old.has_value_of(new) {
+                    spool.push(&(path, Change::Value(difference(old.bytes(), new.bytes()))))?;
+                }
+                if !old.has_acl_of(new) {
+                    spool.push(&(path, Change::Acl(format!("-{}\n+{}", acl::list(&old.acl), acl::list(&new.acl)))))?;
+                }
+            }
+            (Some((path, _)), None) => spool.push(&(path, Change::Removed))?,
+            (None, added) => added.map_or(Ok(()), |(path, _)| spool.push(&(path, Change::Added)))?,
+        }
+        if order.is_le() {
+            before = old.next().transpose()?;
+        }
+        if order.is_ge() {
+            after = new.next().transpose()?;
+        }
     }
-    if steps.is_empty() { Ok(()) } else { Err(NEGATIVE_RESULT) }
+    let (out, mut outcome) = (shell.out(), Ok(()));
+    out.batched(|| {
+        serde_json::Deserializer::from_reader(spool.into_reader()?).into_iter().try_for_each(|line| {
+            let (path, change): (String, Change) = line.map_err(std::io::Error::from)?;
+            let (word, style, details) = match change {
+                Change::Added => ("added", Style::Green, String::new()),
+                Change::Removed => ("removed", Style::Red, String::new()),
+                Change::Value(details) => ("changed", Style::Yellow, details),
+                Change::Acl(details) => ("acl", Style::Yellow, details),
+            };
+            outcome = Err(NEGATIVE_RESULT);
+            print_difference(out, (word, style), &path, &details)
+        })
+    })?;
+    outcome
 }

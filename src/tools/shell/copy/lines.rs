@@ -1,30 +1,30 @@
-//! Reads and writes a subtree as JSON lines (`json:FILE`), for `cp`, `sync` and `diff`.
+//! The format of a subtree as JSON lines (`json:FILE`), for `cp`, `sync` and `diff`.
 //! Each line is one znode, and parents come first.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, BufRead, BufReader, BufWriter, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::borrow::Cow;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_wire::base::{Acl, path, saved};
 use serde::{Deserialize, Serialize};
 
-use super::files::create_private;
 use super::plan::{CopyNode, Subtree};
 use crate::error::{Explain, Outcome};
 use crate::shell::failure::Kind;
-use crate::shell::text::{as_text, unique_name};
-use crate::shell::{acl, exposure, paths};
+use crate::shell::text::as_text;
+use crate::shell::{acl, paths};
+
+const GZIP_START: &[u8] = &[0x1f, 0x8b];
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct JsonLine {
-    path: String,
+struct JsonLine<'a> {
+    path: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<String>,
+    value: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -33,6 +33,26 @@ struct JsonLine {
     /// rest.
     #[serde(skip_serializing_if = "Option::is_none")]
     znodes: Option<usize>,
+}
+
+impl JsonLine<'_> {
+    /// Fails if the line is ambiguous, or does not continue the `earlier` lines.
+    fn check(&self, earlier: &Subtree) -> Result<(), String> {
+        let path = &*self.path;
+        Err(if !path::is_valid(path) {
+            format!("{path:?} is not a valid path; a path starts with /, which stands for the root of the copy")
+        } else if earlier.contains_key(path) {
+            format!("an earlier line has the path {path} too")
+        } else if let Some(parent) = path::parent(path).filter(|parent| !earlier.contains_key(*parent)) {
+            format!(
+                "no earlier line has {parent}, the parent of {path}; the first line is the copy's root, with the path /"
+            )
+        } else if self.value.is_some() && self.base64.is_some() {
+            format!("{path} has both `value` and `base64`; keep one of them")
+        } else {
+            return Ok(());
+        })
+    }
 }
 
 /// A line of `ringkeeper inspect --znodes --values --json`.
@@ -56,7 +76,7 @@ struct InspectConverter {
 
 impl InspectConverter {
     /// `None` for a znode that is not copied.
-    fn take(&mut self, znode: Inspected) -> Result<Option<JsonLine>, &'static str> {
+    fn take(&mut self, znode: Inspected) -> Result<Option<JsonLine<'static>>, &'static str> {
         self.expected += znode.children + usize::from(self.root.is_none());
         let root = self.root.get_or_insert_with(|| znode.path.clone());
         let path = paths::within(root, &znode.path).ok_or("the path is not below that of the first line")?.to_owned();
@@ -65,7 +85,13 @@ impl InspectConverter {
             return Ok(None);
         }
         let acl = znode.acl.ok_or("it has no value and no ACL; give `inspect` the option --values")?;
-        Ok(Some(JsonLine { path, value: znode.data, base64: znode.data_base64, acl, znodes: None }))
+        Ok(Some(JsonLine {
+            path: path.into(),
+            value: znode.data.map(Cow::Owned),
+            base64: znode.data_base64,
+            acl,
+            znodes: None,
+        }))
     }
 }
 
@@ -77,11 +103,14 @@ pub(super) fn read(file: Option<&Path>) -> Outcome<Subtree> {
     }
 }
 
-fn parse(source: impl BufRead) -> Outcome<Subtree> {
+fn parse(mut source: impl BufRead) -> Outcome<Subtree> {
+    if source.fill_buf()?.starts_with(GZIP_START) {
+        return Err(Kind::Other.because("it is compressed with gzip; pipe it from `zcat`, and use json:-"));
+    }
     let (mut tree, mut expected, mut listing) = (Subtree::new(), 0, InspectConverter::default());
     for (at, text) in saved::lines(source).enumerate() {
         let line_error = |why: &dyn std::fmt::Display| Kind::Other.because(format!("line {}: {why}", at + 1));
-        let line: JsonLine = match text?.trim() {
+        let line: JsonLine<'_> = match text?.trim() {
             "" => continue,
             text => match serde_json::from_str(text) {
                 Ok(line) => line,
@@ -95,13 +124,12 @@ fn parse(source: impl BufRead) -> Outcome<Subtree> {
                 }
             },
         };
-        if !path::is_valid(&line.path) || path::parent(&line.path).is_some_and(|parent| !tree.contains_key(parent)) {
-            return Err(line_error(&"the path is not valid, or no earlier line has its parent"));
-        }
+        line.check(&tree).map_err(|why| line_error(&why))?;
         let binary = line.base64.map(|text| STANDARD.decode(text)).transpose().map_err(|error| line_error(&error))?;
         let acl =
             line.acl.iter().map(|entry| acl::parse(entry)).collect::<Result<_, _>>().map_err(|why| line_error(&why))?;
-        tree.insert(line.path, CopyNode { data: binary.or(line.value.map(Vec::from)), acl, ..CopyNode::default() });
+        let data = binary.or(line.value.map(|text| text.into_owned().into_bytes()));
+        tree.insert(line.path.into_owned(), CopyNode { data, acl, ..CopyNode::default() });
         expected = line.znodes.unwrap_or(expected);
     }
     let expected = expected.max(listing.expected);
@@ -111,35 +139,11 @@ fn parse(source: impl BufRead) -> Outcome<Subtree> {
     Ok(tree)
 }
 
-/// Writes `file`, or standard output if it is `None`. A regular file is replaced atomically.
-pub(super) fn write(file: Option<&Path>, tree: &Subtree) -> Outcome {
-    let Some(file) = file else { return Ok(print(ringkeeper_sys::output::Stream, tree)?) };
-    // Write through a link, a pipe or a device, instead of replacing it.
-    if file.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-        // A file behind a link keeps its mode when it is opened.
-        if file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o077 != 0)
-            && tree.values().any(|entry| exposure::restricts_reading(&entry.acl))
-        {
-            fs::set_permissions(file, Permissions::from_mode(0o600)).about(file.display())?;
-        }
-        return create_private(file).and_then(|opened| print(opened, tree)).about(file.display());
-    }
-    let draft = Draft::open(file, file.with_extension(unique_name()), &durable::private());
-    draft.and_then(|draft| print(draft.file(), tree).and_then(|()| draft.finish())).about(file.display())
-}
-
-fn print(target: impl Write, tree: &Subtree) -> io::Result<()> {
-    let mut target = BufWriter::new(target);
-    let persistent = || tree.iter().filter(|(_, entry)| !entry.is_ephemeral());
-    for (path, entry) in persistent() {
-        let value = entry.data.as_deref().and_then(as_text).map(str::to_owned);
-        let base64 = entry.data.as_ref().filter(|_| value.is_none()).map(|bytes| STANDARD.encode(bytes));
-        let (acl, znodes) =
-            (entry.acl.iter().map(Acl::to_string).collect(), (path == "/").then(|| persistent().count()));
-        serde_json::to_writer(&mut target, &JsonLine { path: path.clone(), value, base64, acl, znodes })?;
-        writeln!(target)?;
-    }
-    target.flush()
+/// `znodes` is for the first line.
+pub(super) fn line_of<'a>(path: &'a str, node: &'a CopyNode, znodes: Option<usize>) -> impl Serialize + 'a {
+    let value = node.data.as_deref().and_then(as_text).map(Cow::Borrowed);
+    let base64 = node.data.as_ref().filter(|_| value.is_none()).map(|bytes| STANDARD.encode(bytes));
+    JsonLine { path: path.into(), value, base64, acl: node.acl.iter().map(Acl::to_string).collect(), znodes }
 }
 
 #[cfg(test)]
@@ -152,6 +156,20 @@ mod tests {
             format!(r#"{{"path":"{path}","children":{children},"ephemeral_owner":"0x0","data":"x","acl":[]}}"#) + "\n"
         });
         Some(parse(lines.collect::<String>().as_bytes()).ok()?.into_keys().collect())
+    }
+
+    #[test]
+    fn an_ambiguous_line_is_refused_with_the_cause() {
+        for (line, cause) in [
+            (r#"{"path":"/"}"#, "line 2: an earlier line has the path / too"),
+            (r#"{"path":"/a","value":"x","base64":"eQ=="}"#, "both `value` and `base64`"),
+            (r#"{"path":"/a","value":"x","value":"y"}"#, "duplicate field `value`"),
+            (r#"{"path":"a"}"#, "a path starts with /"),
+            (r#"{"path":"/a/b"}"#, "no earlier line has /a,"),
+        ] {
+            let why = format!("{:?}", parse(format!("{{\"path\":\"/\"}}\n{line}").as_bytes()).err());
+            assert!(why.contains(cause), "{why}");
+        }
     }
 
     #[test]

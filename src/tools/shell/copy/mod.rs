@@ -1,10 +1,12 @@
-//! The shell commands `cp`, `mv`, `diff` and `sync`. Each reads the source and the target into memory, plans the steps,
-//! shows them, and only then writes.
+//! The shell commands `cp`, `mv`, `diff` and `sync`. A copy reads the source and the target into memory, plans the
+//! steps, shows them, and only then writes. `diff` and a copy to JSON lines need no plan, and stream.
 
 mod compare;
+mod export;
 mod files;
 mod lines;
 mod plan;
+mod spool;
 mod znodes;
 
 use std::path::PathBuf;
@@ -39,6 +41,9 @@ pub(crate) struct CopyArgs {
     no_acl: bool,
 }
 
+/// The znodes of a subtree, sorted by their relative paths.
+type Nodes<'a> = Box<dyn Iterator<Item = Outcome<(String, CopyNode)>> + 'a>;
+
 enum Location {
     Znodes(Rc<Client>, String),
     Directory(PathBuf),
@@ -64,14 +69,19 @@ impl Location {
         })
     }
 
-    fn read(&self, walk_options: WalkOptions) -> Outcome<Subtree> {
+    /// Empty if the root does not exist.
+    fn stream(&self, walk_options: WalkOptions) -> Outcome<Nodes<'_>> {
         let mut tree = match self {
-            Location::Znodes(client, root) => return znodes::read(client, root, walk_options),
+            Location::Znodes(client, root) => return Ok(znodes::read(client, root, walk_options)),
             Location::Directory(root) => files::read(root)?,
             Location::Lines(file) => lines::read(file.as_deref())?,
         };
         tree.values_mut().filter(|_| !walk_options.acl).for_each(|entry| entry.acl.clear());
-        Ok(tree)
+        Ok(Box::new(tree.into_iter().map(Ok)))
+    }
+
+    fn read(&self, walk_options: WalkOptions) -> Outcome<Subtree> {
+        self.stream(walk_options)?.collect()
     }
 
     fn name(&self, below: &str) -> String {
@@ -98,10 +108,15 @@ impl Location {
         }
     }
 
-    fn read_existing(&self, walk_options: WalkOptions) -> Outcome<Subtree> {
-        let tree = Some(self.read(walk_options)?).filter(|tree| !tree.is_empty());
-        tree.ok_or_else(|| Kind::NoNode.because(format!("{} does not exist, or is empty", self.name("/"))))
+    /// Takes the root from the start of a stream, and fails if there is none.
+    fn take_root(&self, nodes: &mut Nodes<'_>) -> Outcome<(String, CopyNode)> {
+        let missing = || Err(Kind::NoNode.because(format!("{} does not exist, or is empty", self.name("/"))));
+        nodes.next().unwrap_or_else(missing)
     }
+}
+
+fn with_root(root: (String, CopyNode), rest: Nodes<'_>) -> Nodes<'_> {
+    Box::new(std::iter::once(Ok(root)).chain(rest))
 }
 
 impl CopyArgs {
@@ -136,13 +151,14 @@ fn resolve_target(source: &Location, target: &str) -> Outcome<String> {
 pub(super) fn cp(shell: &Shell, args: &CopyArgs, is_recursive: bool) -> Outcome {
     let walk_options = WalkOptions { depth: (!is_recursive).then_some(0), ..args.walk_options() };
     let source = Location::open(shell, &args.source)?;
-    let tree = source.read_existing(walk_options)?;
-    if !is_recursive && (tree.len() > 1 || tree["/"].stat.num_children > 0) {
+    let mut nodes = source.stream(walk_options)?;
+    let root = source.take_root(&mut nodes)?;
+    if !is_recursive && (nodes.next().is_some() || root.1.stat.num_children > 0) {
         return Err(Kind::Usage.because(format!("{} has children; cp -r copies them, too", args.source)));
     }
     transfer(
         shell,
-        &tree,
+        with_root(root, nodes),
         &Location::open(shell, &resolve_target(&source, &args.target)?)?,
         walk_options,
         ExtraZnodes::Keep,
@@ -156,7 +172,8 @@ pub(super) fn sync(shell: &Shell, args: &CopyArgs) -> Outcome {
             Kind::Usage.because(format!("{} lies in {}: sync would delete its own source", args.source, args.target))
         );
     }
-    transfer(shell, &source.read_existing(args.walk_options())?, &target, args.walk_options(), ExtraZnodes::Delete)
+    let mut nodes = source.stream(args.walk_options())?;
+    transfer(shell, with_root(source.take_root(&mut nodes)?, nodes), &target, args.walk_options(), ExtraZnodes::Delete)
 }
 
 /// The fate of znodes that only the target has.
@@ -166,26 +183,27 @@ enum ExtraZnodes {
     Delete,
 }
 
-/// Writes the subtree `new` to `target`, for `cp` and `sync`. Asks for confirmation before it overwrites or deletes
+/// Writes the subtree `source` to `target`, for `cp` and `sync`. Asks for confirmation before it overwrites or deletes
 /// anything.
 fn transfer(
     shell: &Shell,
-    new: &Subtree,
+    source: Nodes<'_>,
     target: &Location,
     walk_options: WalkOptions,
     extra_znodes: ExtraZnodes,
 ) -> Outcome {
+    if let Location::Lines(file) = target {
+        return export::export(shell, source, target, file.as_deref());
+    }
+    let new = &source.collect::<Outcome<Subtree>>()?;
     let deletes = extra_znodes == ExtraZnodes::Delete;
     match target {
         Location::Directory(_) => files::check_acls(new)?,
         _ => znodes::check_acls(new)?,
     }
-    match new.values().filter(|entry| entry.is_ephemeral()).count() {
-        0 => {}
-        count if count == new.len() => return Err(Kind::Usage.because("the source is ephemeral; cat prints its value")),
-        count => note(&format!("Left out: {}.", plural(count, "ephemeral znode"))),
-    }
-    let old = if let Location::Lines(_) = target { Subtree::new() } else { target.read(walk_options)? };
+    let ephemerals = new.values().filter(|entry| entry.is_ephemeral()).count();
+    note_ephemerals(ephemerals, new.len() - ephemerals)?;
+    let old = target.read(walk_options)?;
     let is_ephemeral_in_target =
         |path: &&String| !new[*path].is_ephemeral() && old.get(*path).is_some_and(CopyNode::is_ephemeral);
     if let Some(path) = new.keys().find(is_ephemeral_in_target) {
@@ -216,29 +234,33 @@ fn transfer(
     if !shown.is_empty() {
         shell.confirm(|| format!("To do: {}. Among them:{}", summary(&steps), shown.concat()))?;
     }
-    match target {
-        Location::Znodes(client, root) => {
-            confirm_sequences(shell, root, &steps)?;
-            znodes::write(client, root, &steps)?;
-        }
-        Location::Directory(root) => files::write(root, &steps)?,
-        Location::Lines(file) => {
-            if let Some(file) = file.as_ref().filter(|file| file.is_file()) {
-                shell.confirm(|| format!("This replaces the file {}.", file.display()))?;
-            }
-            lines::write(file.as_deref(), new)?;
-        }
+    if let Location::Znodes(client, root) = target {
+        confirm_sequences(shell, root, &steps)?;
+        znodes::write(client, root, &steps)?;
+    } else if let Location::Directory(root) = target {
+        files::write(root, &steps)?;
     }
     note(&format!("Done: {}.", summary(&steps)));
+    Ok(())
+}
+
+fn note_ephemerals(count: usize, others: usize) -> Outcome {
+    match (count, others) {
+        (0, _) => {}
+        (_, 0) => return Err(Kind::Usage.because("the source is ephemeral; cat prints its value")),
+        _ => note(&format!("Left out: {}.", plural(count, "ephemeral znode"))),
+    }
     Ok(())
 }
 
 /// Asks for confirmation before copying a sequential znode. The parent's sequence counter cannot be copied, so the new
 /// parent may later assign a lower number, or the same number again.
 fn confirm_sequences(shell: &Shell, root: &str, steps: &Plan<'_>) -> Outcome {
-    let mut created =
-        steps.iter().filter(|(_, step)| matches!(step, CopyStep::Create(_))).map(|(path, _)| join(root, path));
-    let Some(path) = created.find(|path| sequence(path).is_some()) else { return Ok(()) };
+    // The root's name is the user's choice, and may end in a date.
+    let mut created = steps.iter().filter(|(_, step)| matches!(step, CopyStep::Create(_)));
+    let Some(path) = created.find(|(path, _)| sequence(path).is_some()).map(|(path, _)| join(root, path)) else {
+        return Ok(());
+    };
     shell.confirm(|| format!("{path} looks sequential. Later siblings may get a lower number, or the same."))
 }
 
@@ -257,7 +279,9 @@ pub(super) fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
     if within(&from, &to).is_some() {
         return Err(Kind::Usage.because(format!("{from} cannot move into itself")));
     }
-    let (tree, nothing) = (source.read_existing(WalkOptions { acl: true, ..WalkOptions::default() })?, Subtree::new());
+    let mut nodes = source.stream(WalkOptions { acl: true, ..WalkOptions::default() })?;
+    let tree = with_root(source.take_root(&mut nodes)?, nodes).collect::<Outcome<Subtree>>()?;
+    let nothing = Subtree::new();
     znodes::check_acls(&tree)?;
     if let Some((path, _)) = tree.iter().find(|(_, entry)| entry.is_ephemeral()) {
         return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", join(&from, path))));

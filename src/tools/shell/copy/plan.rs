@@ -38,7 +38,8 @@ impl Node for CopyNode {
     }
 
     fn has_acl_of(&self, other: &CopyNode) -> bool {
-        self.acl.is_empty() || other.acl.is_empty() || BTreeSet::from_iter(&self.acl) == BTreeSet::from_iter(&other.acl)
+        let is_unknown = self.acl.is_empty() || other.acl.is_empty();
+        is_unknown || self.acl == other.acl || BTreeSet::from_iter(&self.acl) == BTreeSet::from_iter(&other.acl)
     }
 
     /// Hidden password hashes need no handling here: a copy rejects such a source earlier, and `diff` writes nothing.

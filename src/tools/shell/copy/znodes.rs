@@ -7,6 +7,7 @@ use ringkeeper_client::{Change, Client, NewNode};
 use ringkeeper_history::undo::has_other_readers;
 use ringkeeper_wire::base::{Acl, OPEN_ACL, Perms, path};
 
+use super::Nodes;
 use super::plan::{CopyNode, CopyStep, Plan, Subtree};
 use crate::error::Outcome;
 use crate::shell::failure::Kind;
@@ -14,17 +15,13 @@ use crate::shell::paths::{join, within};
 use crate::shell::walk::{Visit, Walk, WalkOptions};
 use crate::shell::{acl, batch, exposure};
 
-pub(super) fn read(client: &Client, root: &str, walk_options: WalkOptions) -> Outcome<Subtree> {
+pub(super) fn read<'a>(client: &'a Client, root: &'a str, walk_options: WalkOptions) -> Nodes<'a> {
     let entry = |Visit { path, data, acl, stat, .. }| {
         (within(root, &path).unwrap_or(&path).to_owned(), CopyNode { data, acl, stat })
     };
-    match Walk::new(client, root, WalkOptions { data: true, skips_system: true, ..walk_options })
-        .map(|visit| visit.map(entry))
-        .collect::<Outcome<_>>()
-    {
-        Err(failure) if failure.is(Kind::NoNode) => Ok(Subtree::new()),
-        outcome => outcome,
-    }
+    let walk = Walk::new(client, root, WalkOptions { data: true, skips_system: true, by_path: true, ..walk_options });
+    let found = walk.filter(|visit| !visit.as_ref().is_err_and(|failure| failure.is(Kind::NoNode)));
+    Box::new(found.map(move |visit| visit.map(entry)))
 }
 
 /// Converts all steps except setACL into operations of a multi. Each fails if its znode has changed since it was read.
@@ -94,13 +91,17 @@ fn interim_acls<'a>(client: &Client, plan: &Plan<'a>) -> Outcome<BTreeMap<&'a st
     })
 }
 
-/// Fails if an ACL of the source lacks its password hashes.
 pub(super) fn check_acls(tree: &Subtree) -> Outcome {
-    match tree.iter().find(|(_, entry)| !entry.is_ephemeral() && exposure::is_incomplete(&entry.acl)) {
-        Some((path, _)) => Err(Kind::Denied
-            .because(format!("the ACL of {path} in the source is hidden; log in as its admin, or copy with --no-acl"))),
-        None => Ok(()),
+    tree.iter().filter(|(_, node)| !node.is_ephemeral()).try_for_each(|(path, node)| check_acl(path, node))
+}
+
+/// Fails if an ACL of the source lacks its password hashes.
+pub(super) fn check_acl(path: &str, node: &CopyNode) -> Outcome {
+    if exposure::is_incomplete(&node.acl) {
+        let why = format!("the ACL of {path} in the source is hidden; log in as its admin, or copy with --no-acl");
+        return Err(Kind::Denied.because(why));
     }
+    Ok(())
 }
 
 /// Refuses a copy that may make a value readable to more clients. `old` is the current target. There are two cases:

@@ -1,7 +1,4 @@
-//! zkCli's quota commands. A quota is two znodes below `/zookeeper/quota`, which the client makes itself.
-
-use std::collections::BTreeMap;
-use std::fmt;
+//! zkCli's quota commands, with Apache's messages. `shell/quota.rs` describes the znodes.
 
 use ringkeeper_client::{ANY_VERSION, Client, NewNode};
 use ringkeeper_wire::base::path::{self, QUOTA};
@@ -11,62 +8,23 @@ use super::print::{err, out};
 use super::syntax::Call;
 use super::znodes::visit;
 use crate::shell::paths::{ancestors, join};
+use crate::shell::quota::{Figures, KEYS, LIMITS, Malformed, NO_USAGE, USAGE};
 
-const LIMITS: &str = "/zookeeper_limits";
-const USAGE: &str = "/zookeeper_stats";
-
-/// The parsed value of a limits or stats znode, such as `count=5,bytes=-1`.
-struct QuotaValues(BTreeMap<String, i64>);
-
-impl QuotaValues {
-    fn parse(text: &str) -> Outcome<QuotaValues> {
-        let mut figures = BTreeMap::new();
-        for pair in text.split([',', ';']).filter(|pair| !pair.is_empty()) {
-            let (key, value) = pair.trim_end_matches('=').split_once('=').ok_or_else(|| {
-                CliError::uncaught_exception(
-                    "lang.ArrayIndexOutOfBoundsException",
-                    "Index 1 out of bounds for length 1",
-                )
-            })?;
-            let number: i64 = value.parse().map_err(|_| format!("For input string: \"{value}\""))?;
-            figures.insert(key.to_owned(), number);
+fn read_figures(client: &Client, path: &str) -> Outcome<Option<Figures>> {
+    let Some(node) = client.get(check_path(path)?, false).found().or_cli_error(path)? else { return Ok(None) };
+    Figures::parse(&String::from_utf8_lossy(node.bytes())).map(Some).map_err(|why| match why {
+        Malformed::NoValue => {
+            CliError::uncaught_exception("lang.ArrayIndexOutOfBoundsException", "Index 1 out of bounds for length 1")
         }
-        Ok(QuotaValues(figures))
-    }
-
-    fn read(client: &Client, path: &str) -> Outcome<Option<QuotaValues>> {
-        let node = client.get(check_path(path)?, false).found().or_cli_error(path)?;
-        node.map(|node| QuotaValues::parse(&String::from_utf8_lossy(node.bytes()))).transpose()
-    }
-
-    /// The figure for an option letter of `setquota`, or -1 if it is not set.
-    fn get(&self, option: &str) -> i64 {
-        self.0.get(key(option)).copied().unwrap_or(-1)
-    }
-
-    /// Sets the figure for an option letter. Returns all figures, encoded as the znode's new value.
-    fn change(&mut self, option: &str, value: i64) -> Option<Vec<u8>> {
-        self.0.insert(key(option).to_owned(), value);
-        Some(self.to_string().into())
-    }
+        Malformed::NoNumber(value) => format!("For input string: \"{value}\"").into(),
+    })
 }
 
-impl fmt::Display for QuotaValues {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "count={},bytes={}", self.get("n"), self.get("b"))?;
-        let mut more = self.0.iter().filter(|(key, _)| !["count", "bytes"].contains(&key.as_str())).enumerate();
-        // The stray `=` before the first extra field is part of Apache's format.
-        more.try_for_each(|(at, (key, value))| write!(f, "{};{key}={value}", if at == 0 { "=" } else { "" }))
-    }
-}
-
-fn key(option: &str) -> &'static str {
-    match option {
-        "n" => "count",
-        "b" => "bytes",
-        "N" => "countHardLimit",
-        _ => "byteHardLimit",
-    }
+/// Sets the limit for an option letter of `setquota`. Returns the znode's new value.
+fn change(limits: &mut Figures, option: &str, value: i64) -> Option<Vec<u8>> {
+    let [soft, hard] = KEYS[usize::from(option.eq_ignore_ascii_case("b"))];
+    limits.set(if matches!(option, "n" | "b") { soft } else { hard }, value);
+    Some(limits.to_string().into())
 }
 
 fn exists(client: &Client, path: &str) -> Outcome<bool> {
@@ -76,7 +34,7 @@ fn exists(client: &Client, path: &str) -> Outcome<bool> {
 pub(super) fn list(client: &Client, call: &Call) -> Outcome {
     let path = call.argument(0)?;
     err(format!("absolute path is {QUOTA}{path}{LIMITS}"));
-    let read = |leaf| QuotaValues::read(client, &format!("{QUOTA}{path}{leaf}"));
+    let read = |leaf| read_figures(client, &format!("{QUOTA}{path}{leaf}"));
     match (read(LIMITS)?, read(USAGE)?) {
         (Some(limits), Some(usage)) => out(format!("Output quota for {path} {limits}\nOutput stat for {path} {usage}")),
         _ => err(format!("quota for {path} does not exist.")),
@@ -128,9 +86,9 @@ fn set_limit(client: &Client, path: &str, option: &str, value: i64) -> Outcome {
     let [limits_path, usage_path] = [LIMITS, USAGE].map(|leaf| format!("{QUOTA}{path}{leaf}"));
     let create =
         |path: &str, data| client.create(NewNode { data, ..NewNode::new(path, b"") }).wait().or_cli_error(path);
-    let limits = if let Some(mut limits) = QuotaValues::read(client, &limits_path)? {
+    let limits = if let Some(mut limits) = read_figures(client, &limits_path)? {
         client.stat(&usage_path, false).wait().or_cli_error(&usage_path)?;
-        client.set(&limits_path, limits.change(option, value), ANY_VERSION).wait().or_cli_error(&limits_path)?;
+        client.set(&limits_path, change(&mut limits, option, value), ANY_VERSION).wait().or_cli_error(&limits_path)?;
         limits
     } else {
         for quota_path in ancestors(&limits_path) {
@@ -138,16 +96,16 @@ fn set_limit(client: &Client, path: &str, option: &str, value: i64) -> Outcome {
                 create(quota_path, None)?;
             }
         }
-        let mut limits = QuotaValues::parse("byteHardLimit=-1;countHardLimit=-1")?;
-        create(&limits_path, limits.change(option, value))?;
-        create(&usage_path, Some("count=0,bytes=0".into()))?;
+        let mut limits = Figures::without_limits();
+        create(&limits_path, change(&mut limits, option, value))?;
+        create(&usage_path, Some(NO_USAGE.into()))?;
         limits
     };
-    let Some(usage) = QuotaValues::read(client, &usage_path)? else { return Ok(()) };
+    let Some(usage) = read_figures(client, &usage_path)? else { return Ok(()) };
     // Warn if a soft or hard limit is already exceeded. A limit of -1 is not set.
-    for options in [["n", "N"], ["b", "B"]] {
-        let (what, used) = (key(options[0]), usage.get(options[0]));
-        if options.iter().any(|option| (0..used).contains(&limits.get(option))) {
+    for keys in KEYS {
+        let (what, used) = (keys[0], usage.get(keys[0]));
+        if keys.iter().any(|key| (0..used).contains(&limits.get(key))) {
             out(format!("[Warning]: the {what} quota you create is less than the existing {what}:{used}"));
         }
     }
@@ -158,10 +116,10 @@ fn set_limit(client: &Client, path: &str, option: &str, value: i64) -> Outcome {
 pub(super) fn delete(client: &Client, call: &Call) -> Outcome {
     let (choice, path) = (call.choice(), call.argument(0)?);
     let limits_path = format!("{QUOTA}{path}{LIMITS}");
-    match (QuotaValues::read(client, &limits_path)?, choice) {
+    match (read_figures(client, &limits_path)?, choice) {
         (None, _) => out(format!("Quota does not exist for {path}")),
         (Some(mut limits), Some((option, _))) => {
-            client.set(&limits_path, limits.change(option, -1), ANY_VERSION).wait().or_cli_error(&limits_path)?;
+            client.set(&limits_path, change(&mut limits, option, -1), ANY_VERSION).wait().or_cli_error(&limits_path)?;
         }
         (Some(_), None) => {
             let names = |path: &str| client.children(path, false).wait().or_cli_error(path).map(|(names, _)| names);
