@@ -147,7 +147,7 @@ lint_javascript() {
 }
 
 debian() {
-    apt_install zookeeper libzookeeper-java openjdk-17-jdk-headless libjline2-java openssl
+    apt_install zookeeper libzookeeper-java openjdk-17-jdk-headless libjline2-java junit5 openssl
     commit_waker
 }
 

@@ -23,6 +23,9 @@ from rig import Line
 PAGES = ["model", "sessions", "locks", "leaders", "discovery", "testing"]
 SETTINGS = f"DigestAuthenticationProvider.superDigest={make_digest_acl_credential('super', 'secret')}\n"
 JARS = f"{servers.CACHE}/apache39/*"
+JUNIT = ":".join(f"/usr/share/java/{name}.jar" for name in [
+    "junit-jupiter-api", "junit-jupiter-engine", "junit-platform-commons", "junit-platform-console", "junit-platform-engine",
+    "junit-platform-launcher", "junit-platform-reporting", "apiguardian-api", "opentest4j", "picocli"])
 
 
 def blocks(page: Path, language: str) -> list[str]:
@@ -121,8 +124,8 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for page in PAGES:
         for program in blocks(manual.MANUAL / f"{page}.md", "python|java"):
             (directory / re.match(r"(?:#|//) (\w+\.\w+)\n", program)[1]).write_text(program)
-    subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", JARS, "-d", "classes", *directory.glob("*.java")],
-                   cwd=directory, check=True)
+    subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", f"{JARS}:{JUNIT}", "-d", "classes",
+                    *directory.glob("*.java")], cwd=directory, check=True)
     (directory / "ringkeeper").symlink_to(Path(servers.ringkeeper_binary()).resolve())
     return directory
 
@@ -145,6 +148,14 @@ def reader(readers: Readers) -> Reader:
 @pytest.mark.parametrize("page", ["model", "sessions", "locks", "testing"])
 def test_commands_print_what_the_page_shows(reader: Reader, page: str) -> None:
     reader.follow(page)
+
+
+def test_the_junit_example_passes_and_leaves_no_data(programs: Path, tmp_path: Path) -> None:
+    launcher = ["-cp", f"classes:{JARS}:{JUNIT}", "org.junit.platform.console.ConsoleLauncher", "--select-class", "WorkerTest"]
+    ran = subprocess.run([*servers.JAVA_CLIENT, *launcher], cwd=programs, capture_output=True, text=True, check=False,
+                         env=os.environ | {"PATH": f"{programs}:{os.environ['PATH']}", "TMPDIR": str(tmp_path)})
+    assert ran.returncode == 0 and " 1 tests successful" in ran.stdout, ran.stdout + ran.stderr
+    assert not list(tmp_path.iterdir())
 
 
 def test_readmes_client(reader: Reader) -> None:
