@@ -17,7 +17,7 @@ use super::session::Request;
 use super::{Error, Event, Options, Status, Watch, WatchType};
 
 /// The most requests that [`pipelined`] keeps in flight. A server accepts 1,000 from all its clients together.
-const IN_FLIGHT_MAX: usize = 512;
+const IN_FLIGHT_MAX: usize = 128;
 /// Most reads fit into a record of this size.
 const RECORD_BYTES: usize = 96;
 /// How long dropping a client waits for the server to close the session.
@@ -88,8 +88,8 @@ impl Client {
         })
     }
 
-    /// Sends the requests that `make` makes together, when it returns. That saves system calls on both sides. `make` must
-    /// not wait for a reply.
+    /// Lets requests wait until `make` returns, so that they can be sent together. That saves system calls on both sides.
+    /// The requests of other threads may wait too. `make` must be short, and must not wait for a reply.
     pub fn batch<T>(&self, make: impl FnOnce() -> T) -> T {
         struct Batch<'a>(&'a Shared);
         impl Drop for Batch<'_> {

@@ -86,3 +86,15 @@ def test_a_dated_copy_is_no_queue(shell):
     shell("create", "/app")
     shell("cp", "-r", "/app", "/app-1799120709")
     assert "app-1799120709" in shell("ls", "/")
+    assert "looks sequential" in shell("cp", "/app-1799120709", "/app/", code=2)
+
+
+def test_long_lists_after_many_leaves_are_complete(ensemble, ringkeeper):
+    """The leaves open the window, so the lists arrive together, and some are read twice."""
+    server, all_paths = ensemble(1)[1], ["/t", *(f"/t/a{number:04}" for number in range(1500))]
+    for parent in (f"/t/b{number:03}" for number in range(200)):
+        all_paths += [parent, *(f"{parent}/{number:01000}" for number in range(100))]
+    with server.connect() as client:
+        for at in range(0, len(all_paths), 100):
+            subtrees.fill(client, all_paths[at : at + 100], b"")
+    assert ringkeeper("shell", "-s", server.where, "find", "/t").splitlines() == all_paths

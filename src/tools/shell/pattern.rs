@@ -3,12 +3,14 @@
 use std::ops::Range;
 
 /// In a pattern, `.` matches a character, but `\w`, `\b` and `-i` know only ASCII. Only the slow engine has that
-/// meaning. The fast one matches bytes, which is the same for ASCII text, and for a literal pattern.
+/// meaning. The fast one is used where it gives the same result: for ASCII text, and for most patterns.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     slow: regex_lite::Regex,
     fast: Option<regex::bytes::Regex>,
     is_literal: bool,
+    /// The fast engine is right for every text.
+    is_exact: bool,
 }
 
 impl Pattern {
@@ -16,13 +18,17 @@ impl Pattern {
         let escaped = regex_lite::escape(pattern);
         let is_plain = is_fixed || !pattern.contains(|c| r"\.+*?()|[]{}^$".contains(c));
         let pattern = if is_fixed { &escaped } else { pattern };
+        let has_ascii_class = pattern.split('\\').skip(1).any(|rest| rest.starts_with(|c| "wWdDsSbB<>".contains(c)));
+        let is_unicode = !(ignores_case || has_ascii_class || pattern.contains("(?"));
+        // Bytes that are not UTF-8 are searched as replacement characters.
+        let is_literal = is_plain && !pattern.contains(char::REPLACEMENT_CHARACTER);
         let slow = regex_lite::RegexBuilder::new(pattern).case_insensitive(ignores_case).build();
-        let fast = regex::bytes::RegexBuilder::new(pattern).unicode(false).case_insensitive(ignores_case).build();
+        let fast = regex::bytes::RegexBuilder::new(pattern).unicode(is_unicode).case_insensitive(ignores_case).build();
         Ok(Pattern {
             slow: slow?,
             fast: fast.ok(),
-            // Bytes that are not UTF-8 are searched as replacement characters.
-            is_literal: is_plain && !pattern.contains(char::REPLACEMENT_CHARACTER),
+            is_literal,
+            is_exact: is_literal || is_unicode,
         })
     }
 
@@ -32,7 +38,7 @@ impl Pattern {
     }
 
     fn fast_for(&self, text: &str) -> Option<&regex::bytes::Regex> {
-        self.fast.as_ref().filter(|_| self.is_literal || text.is_ascii())
+        self.fast.as_ref().filter(|_| self.is_exact || text.is_ascii())
     }
 
     pub(super) fn is_in(&self, text: &str) -> bool {
@@ -54,7 +60,7 @@ mod tests {
     #[test]
     fn both_engines_give_one_result() {
         let lines = ["", "Äpfel äpfel", "port=5432", "é", "a\u{a0}b", "K k \u{212a}", "x\u{fffd}"];
-        for text in ["", "äpfel", "PORT", r"\w+", r"^.$", r"\bb", r"[é]", r"a\sb", "k", r"\d{2}$", "\u{fffd}", r"\W"]
+        for text in ["", "äpfel", "PORT", r"\w+", r"^.$", r"\bb", r"[é]", r"a\sb", "k", r"\d{2}$", "\u{fffd}", r"\W", "[^a-z]+", ".pfel", "(?i)k", "$"]
         {
             for (is_fixed, ignores_case) in [(false, false), (false, true), (true, true)] {
                 let pattern = Pattern::new(text, is_fixed, ignores_case).unwrap();

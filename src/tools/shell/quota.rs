@@ -82,7 +82,7 @@ pub(crate) enum Quota {
         /// The most bytes of values, like 10M
         #[arg(long, group = "limit", value_name = "SIZE", value_parser = text::parse_size)]
         bytes: Option<u64>,
-        /// Set soft limits, beyond which a server only logs a warning
+        /// Set soft limits, which refuse no write
         #[arg(long)]
         soft: bool,
     },
@@ -139,7 +139,7 @@ fn list(shell: &Shell, path: &str) -> Outcome {
             let [used, hard, soft] = [figure(&usage, soft), figure(&limits, hard), figure(&limits, soft)];
             row.extend([used, hard, soft].map(|figure| figure.map_or(Cell::None, cell)));
             let percent =
-                used.zip(hard.into_iter().chain(soft).min()).map(|(used, of)| 100.0 * used as f64 / of.max(1) as f64);
+                used.zip(hard.or(soft)).map(|(used, of)| 100.0 * used as f64 / of.max(1) as f64);
             fullest = fullest.into_iter().chain(percent).reduce(f64::max);
         }
         row.push(fullest.map_or(Cell::None, Cell::Fraction));

@@ -154,7 +154,6 @@ pub(crate) fn each_readable(
 }
 
 impl Walk<'_> {
-    /// Sends the first requests at once, so that two walks can wait together.
     pub(crate) fn new<'a>(client: &'a Client, root: &str, options: WalkOptions) -> Walk<'a> {
         let mut walk = Walk {
             client,
@@ -244,10 +243,14 @@ impl Walk<'_> {
         let (mut unread, held_before) = (Vec::new(), self.held_bytes);
         for reads in mem::take(&mut self.round) {
             let id = reads.entry;
-            let names = self.receive(reads).unwrap_or_else(|error| {
+            let mut names = self.receive(reads).unwrap_or_else(|error| {
                 self.entries[id].error = Some(Box::new(error));
                 Vec::new()
             });
+            // The size of a first list is unknown. One that finds no room is read again when its turn is nearer.
+            if !names.is_empty() && self.held_bytes > HELD_BYTES.max(held_before + ROUND_BYTES) {
+                (names, self.entries[id].lacks_children) = (Vec::new(), true);
+            }
             let bytes = names.iter().map(|(name, _)| NAME_BYTES + name.len()).sum::<usize>();
             self.entries[id].bytes += bytes;
             self.held_bytes += bytes;

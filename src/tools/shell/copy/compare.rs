@@ -19,7 +19,7 @@ use crate::shell::past::{self, When};
 use crate::shell::paths::within;
 use crate::shell::show::{difference, print_difference};
 use crate::shell::text::plural;
-use crate::shell::walk::Visit;
+use crate::shell::walk::{Visit, WalkOptions};
 
 #[derive(Debug, Args)]
 pub(crate) struct Diff {
@@ -41,12 +41,14 @@ pub(crate) fn diff(shell: &Shell, args: &Diff) -> Outcome {
     if args.when.is_past() {
         return diff_with_past(shell, &ends, &args.when);
     }
-    let (source, target) = (Location::open(shell, &ends.source)?, Location::open(shell, &ends.target)?);
-    let (old, new) = (source.stream(ends.walk_options())?, target.stream(ends.walk_options())?);
-    print(shell, persistent(&source, &ends.source, old)?, persistent(&target, &ends.target, new)?)
+    let source = Location::open(shell, &ends.source)?;
+    let old = persistent(&source, &ends.source, ends.walk_options())?;
+    let target = Location::open(shell, &ends.target)?;
+    print(shell, old, persistent(&target, &ends.target, ends.walk_options())?)
 }
 
-fn persistent<'a>(location: &Location, name: &str, mut nodes: Nodes<'a>) -> Outcome<Nodes<'a>> {
+fn persistent<'a>(location: &'a Location, name: &str, options: WalkOptions) -> Outcome<Nodes<'a>> {
+    let mut nodes = location.stream(options)?;
     let root = location.take_root(&mut nodes)?;
     if root.1.is_ephemeral() {
         return Err(Kind::Usage.because(format!("{name} is ephemeral; cat prints its value")));

@@ -158,7 +158,7 @@ pub(super) fn cp(shell: &Shell, args: &CopyArgs, is_recursive: bool) -> Outcome 
     }
     transfer(
         shell,
-        with_root(root, nodes),
+        (&source, with_root(root, nodes)),
         &Location::open(shell, &resolve_target(&source, &args.target)?)?,
         walk_options,
         ExtraZnodes::Keep,
@@ -173,7 +173,7 @@ pub(super) fn sync(shell: &Shell, args: &CopyArgs) -> Outcome {
         );
     }
     let mut nodes = source.stream(args.walk_options())?;
-    transfer(shell, with_root(source.take_root(&mut nodes)?, nodes), &target, args.walk_options(), ExtraZnodes::Delete)
+    transfer(shell, (&source, with_root(source.take_root(&mut nodes)?, nodes)), &target, args.walk_options(), ExtraZnodes::Delete)
 }
 
 /// The fate of znodes that only the target has.
@@ -187,15 +187,15 @@ enum ExtraZnodes {
 /// anything.
 fn transfer(
     shell: &Shell,
-    source: Nodes<'_>,
+    (source, nodes): (&Location, Nodes<'_>),
     target: &Location,
     walk_options: WalkOptions,
     extra_znodes: ExtraZnodes,
 ) -> Outcome {
     if let Location::Lines(file) = target {
-        return export::export(shell, source, target, file.as_deref());
+        return export::export(shell, nodes, target, file.as_deref());
     }
-    let new = &source.collect::<Outcome<Subtree>>()?;
+    let new = &nodes.collect::<Outcome<Subtree>>()?;
     let deletes = extra_znodes == ExtraZnodes::Delete;
     match target {
         Location::Directory(_) => files::check_acls(new)?,
@@ -235,7 +235,7 @@ fn transfer(
         shell.confirm(|| format!("To do: {}. Among them:{}", summary(&steps), shown.concat()))?;
     }
     if let Location::Znodes(client, root) = target {
-        confirm_sequences(shell, root, &steps)?;
+        confirm_sequences(shell, source, root, &steps)?;
         znodes::write(client, root, &steps)?;
     } else if let Location::Directory(root) = target {
         files::write(root, &steps)?;
@@ -255,10 +255,11 @@ fn note_ephemerals(count: usize, others: usize) -> Outcome {
 
 /// Asks for confirmation before copying a sequential znode. The parent's sequence counter cannot be copied, so the new
 /// parent may later assign a lower number, or the same number again.
-fn confirm_sequences(shell: &Shell, root: &str, steps: &Plan<'_>) -> Outcome {
-    // The root's name is the user's choice, and may end in a date.
-    let mut created = steps.iter().filter(|(_, step)| matches!(step, CopyStep::Create(_)));
-    let Some(path) = created.find(|(path, _)| sequence(path).is_some()).map(|(path, _)| join(root, path)) else {
+fn confirm_sequences(shell: &Shell, source: &Location, root: &str, steps: &Plan<'_>) -> Outcome {
+    // A name that the user has chosen for the root may end in a date.
+    let is_renamed = sequence(&source.name("/")) != sequence(root);
+    let copied = steps.iter().filter(|(path, step)| matches!(step, CopyStep::Create(_)) && !(*path == "/" && is_renamed));
+    let Some(path) = copied.map(|(path, _)| join(root, path)).find(|path| sequence(path).is_some()) else {
         return Ok(());
     };
     shell.confirm(|| format!("{path} looks sequential. Later siblings may get a lower number, or the same."))
@@ -293,7 +294,7 @@ pub(super) fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
     if !shell.may_write(changes.iter().map(batch::describe))? {
         return Ok(());
     }
-    confirm_sequences(shell, &to, &steps)?;
+    confirm_sequences(shell, &source, &to, &steps)?;
     if batch::batch_len(&changes) < changes.len() {
         shell.confirm(|| format!("{from} is too large for one transaction. It is copied first, and then deleted."))?;
     }
