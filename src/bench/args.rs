@@ -394,6 +394,9 @@ impl BenchCommand {
         if variable("RINGKEEPER_PROFILE").is_some() && !self.given.has("profile") {
             return Err("bench does not follow RINGKEEPER_PROFILE; name the servers with --profile or --server".into());
         }
+        if self.given.has("admin") {
+            return Err("--admin does not choose the servers to load; name them with --server".into());
+        }
         match saved.filter(|servers| *servers != self.server()) {
             Some(servers) => Err(format!("the baseline was measured on {servers:?}; name the servers with --server")),
             None => Ok(()),

@@ -95,7 +95,7 @@ def test_two_saved_runs_are_compared_by_kind_under_their_names(ensemble, ringkee
         file.write_text(json.dumps(saved | {"rounds": [figures] * 3, "inconclusive": []}))
     said = ringkeeper("bench", "--compare", before, after, "--name", "moved")
     assert re.search(r"reads p99 .* 8.00 .* worse", said) and "verdict: moved is worse than pinned" in said, said
-    assert f"pinned: measured at {saved['time']}; the server had its replica" in said
+    assert f"pinned: measured at {saved['time']}; the server: replica" in said
     after.write_text(json.dumps(json.loads(after.read_text()) | {"inconclusive": BY_KIND}))
     assert json.loads(ringkeeper("bench", "--compare", before, after, "--json"))["verdict"] == "inconclusive"
 

@@ -111,6 +111,14 @@ def test_a_member_returns_by_itself_when_the_search_is_killed(ensemble):
     wait_for("they are back", lambda: cpus(server, "replica") == {FIRST}, 30)
 
 
+@needs_two_cpus
+def test_a_search_keeps_an_affinity_that_was_set_after_the_start(ensemble):
+    desk, server = start(ensemble, "ringkeeper.shards=1\nringkeeper.pin=false\n")
+    subprocess.run(["taskset", "-acp", str(LAST), str(server.process.pid)], check=True)
+    desk.run("tune", "--search", "--yes", "--duration", "20ms")
+    assert cpus(server, "replica") == cpus(server, "log") == {LAST}
+
+
 def test_only_an_operator_may_search(ensemble):
     _, server = start(ensemble, "")
     for words in [["/placement"], ["/placement/trial?search=1&ms=1&unpinned=true", "-X", "POST"]]:

@@ -46,7 +46,9 @@ pub(super) fn run(
 }
 
 /// `--compare`: `after` takes the place of `--server`.
-pub(super) fn of_files(args: &BenchCommand, before: Saved, after: Saved) -> Result<(), String> {
+pub(super) fn of_files(args: &BenchCommand, mut before: Saved, after: Saved) -> Result<(), String> {
+    // Each run may have fitted its rounds to its own latency.
+    before.load.extend(after.load.get("duration").map(|duration| ("duration".to_owned(), duration.clone())));
     before.check_load(&after.load)?;
     print(args, &identity::title_of_saved(&after.load), after, Some((before, Pairing::Separate)));
     Ok(())

@@ -67,7 +67,7 @@ impl Saved {
     /// A line on when and where the run was measured. `None` if neither a file nor a placement is known.
     pub(super) fn circumstances(&self) -> Option<String> {
         let time = self.time.iter().filter(|_| self.file.is_some()).map(|time| format!("measured at {time}"));
-        let placements = self.placement.iter().map(|(server, placement)| format!("{server} had its {placement}"));
+        let placements = self.placement.iter().map(|(server, placement)| format!("{server}: {placement}"));
         let facts = Vec::from_iter(time.chain(placements)).join("; ").replace(char::is_control, " ");
         (!facts.is_empty()).then(|| format!("{}: {facts}", self.name()))
     }

@@ -22,14 +22,14 @@ use crate::executor::placement::Place;
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) struct Placer {
-    /// The CPUs of the process at its start. No placement goes beyond them.
-    mask: Vec<usize>,
     /// For each executor, how many microseconds it polls before it sleeps.
     pub spin_micros: Vec<Arc<AtomicU64>>,
     state: Mutex<State>,
 }
 
 struct State {
+    /// The CPUs of the process when it last had no pinned thread. No placement goes beyond them.
+    mask: Vec<usize>,
     config: Config,
     plan: ThreadPlan,
     trial: Option<Trial>,
@@ -51,9 +51,13 @@ impl Placer {
     /// Pins the threads that exist. Call it on the main thread.
     pub(super) fn new(config: &Config, plan: &ThreadPlan) -> Arc<Placer> {
         let placer = Placer {
-            mask: affinity::mask().unwrap_or_default(),
             spin_micros: plan.executors.cores.iter().map(|_| Arc::default()).collect(),
-            state: Mutex::new(State { config: config.clone(), plan: plan.clone(), trial: None }),
+            state: Mutex::new(State {
+                mask: affinity::mask().unwrap_or_default(),
+                config: config.clone(),
+                plan: plan.clone(),
+                trial: None,
+            }),
         };
         placer.set_spinning(&locked(&placer.state));
         if let Some(helpers) = &plan.helpers {
@@ -112,13 +116,22 @@ impl Placer {
     /// Makes `plan` the configured placement. This ends a trial.
     pub(super) fn apply_reload(&self, config: &Config, plan: ThreadPlan) {
         let mut state = locked(&self.state);
-        *state = State { config: config.clone(), plan, trial: None };
+        (state.config, state.plan, state.trial) = (config.clone(), plan, None);
         self.move_threads(&state);
         tracing::info!("the threads have moved: {}", state.plan.summary());
     }
 
+    /// While nothing is pinned, an operator may restrict the running process, as with `taskset`.
+    fn mask(&self) -> Vec<usize> {
+        let mut state = locked(&self.state);
+        if let (None, Ok(mask)) = (&state.actual().helpers, affinity::mask()) {
+            state.mask = mask;
+        }
+        state.mask.clone()
+    }
+
     fn topology(&self) -> Topology {
-        Topology::read(&self.mask, &Machine)
+        Topology::read(&self.mask(), &Machine)
     }
 
     fn set_spinning(&self, state: &State) {
@@ -133,7 +146,7 @@ impl Placer {
         let ThreadPlan { executors, helpers } = state.actual();
         let places = Vec::from_iter(executors.cores.iter().map(Place::of));
         places.iter().for_each(|place| pinning::rename(&place.machines(), &place.name()));
-        let Some(helpers) = helpers else { return pinning::unpin_all(&self.mask) };
+        let Some(helpers) = helpers else { return pinning::unpin_all(&state.mask) };
         let executors = places.iter().map(|place| (place.machines(), Vec::from_iter(place.cpu)));
         let named = executors.chain([(JOURNAL.to_owned(), helpers.journal.as_slice().to_vec())]);
         pinning::pin_all(named, helpers.background.as_slice());
@@ -157,7 +170,7 @@ impl Threads for Placer {
     fn limits(&self) -> CpuLimits {
         let is_pinned = locked(&self.state).actual().helpers.is_some();
         let (quota, throttled) = topology::quota_and_throttled_time(&Machine);
-        CpuLimits { cpus: self.mask.len(), quota, throttled, is_pinned }
+        CpuLimits { cpus: self.mask().len(), quota, throttled, is_pinned }
     }
 
     fn candidates(&self) -> Vec<(Candidate, ThreadPlan, Changes)> {
@@ -173,7 +186,9 @@ impl Threads for Placer {
     fn try_placement(&self, search: u64, candidate: Option<&Candidate>, time: Duration) -> Result<(), String> {
         let (topology, mut state) = (self.topology(), locked(&self.state));
         if state.trial.as_ref().is_some_and(|trial| trial.search != search) {
-            return Err("another search is moving this server's threads".to_owned());
+            return Err(
+                "another search is moving this server's threads; one that was stopped ends within seconds".to_owned()
+            );
         }
         let plan = match candidate {
             Some(candidate) => candidate.plan(&topology, &state.config, &state.plan.executors)?,

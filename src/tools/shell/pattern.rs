@@ -24,12 +24,7 @@ impl Pattern {
         let is_literal = is_plain && !pattern.contains(char::REPLACEMENT_CHARACTER);
         let slow = regex_lite::RegexBuilder::new(pattern).case_insensitive(ignores_case).build();
         let fast = regex::bytes::RegexBuilder::new(pattern).unicode(is_unicode).case_insensitive(ignores_case).build();
-        Ok(Pattern {
-            slow: slow?,
-            fast: fast.ok(),
-            is_literal,
-            is_exact: is_literal || is_unicode,
-        })
+        Ok(Pattern { slow: slow?, fast: fast.ok(), is_literal, is_exact: is_literal || is_unicode })
     }
 
     /// False only if no line of the value matches.
@@ -60,8 +55,10 @@ mod tests {
     #[test]
     fn both_engines_give_one_result() {
         let lines = ["", "Äpfel äpfel", "port=5432", "é", "a\u{a0}b", "K k \u{212a}", "x\u{fffd}"];
-        for text in ["", "äpfel", "PORT", r"\w+", r"^.$", r"\bb", r"[é]", r"a\sb", "k", r"\d{2}$", "\u{fffd}", r"\W", "[^a-z]+", ".pfel", "(?i)k", "$"]
-        {
+        for text in [
+            "", "äpfel", "PORT", r"\w+", r"^.$", r"\bb", r"[é]", r"a\sb", "k", r"\d{2}$", "\u{fffd}", r"\W", "[^a-z]+",
+            ".pfel", "(?i)k", "$",
+        ] {
             for (is_fixed, ignores_case) in [(false, false), (false, true), (true, true)] {
                 let pattern = Pattern::new(text, is_fixed, ignores_case).unwrap();
                 for line in lines {

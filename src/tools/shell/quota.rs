@@ -138,8 +138,7 @@ fn list(shell: &Shell, path: &str) -> Outcome {
         for ([soft, hard], cell) in KEYS.into_iter().zip([Cell::Count as fn(i64) -> Cell, Cell::Size]) {
             let [used, hard, soft] = [figure(&usage, soft), figure(&limits, hard), figure(&limits, soft)];
             row.extend([used, hard, soft].map(|figure| figure.map_or(Cell::None, cell)));
-            let percent =
-                used.zip(hard.or(soft)).map(|(used, of)| 100.0 * used as f64 / of.max(1) as f64);
+            let percent = used.zip(hard.or(soft)).map(|(used, of)| 100.0 * used as f64 / of.max(1) as f64);
             fullest = fullest.into_iter().chain(percent).reduce(f64::max);
         }
         row.push(fullest.map_or(Cell::None, Cell::Fraction));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringkeeper_bench::compare::{search, table};
 use ringkeeper_bench::probe::Probe;
-use ringkeeper_client::Options;
+use ringkeeper_client::{Client, Options};
 use ringkeeper_config::CpuSet;
 use ringkeeper_config::live_placement::PLACEMENT_KEYS;
 use ringkeeper_remote::http;
@@ -98,7 +98,23 @@ impl Member {
         let answer = http::request_logged_in(&options, &admin, "GET", "/placement").map_err(|it| it.to_string())?;
         let placements =
             serde_json::from_value(answer).map_err(|error| format!("{admin} answers /placement wrongly: {error}"))?;
-        Ok(Member { options, admin, placements, id: random::seed() })
+        let member = Member { options, admin, placements, id: random::seed() };
+        member.check_client_port().map(|()| member)
+    }
+
+    /// The client port is a guess from the admin port's host. Behind a port forward, another server may answer there.
+    fn check_client_port(&self) -> Result<(), String> {
+        let client = Client::connect_in_order(&self.options).map_err(|it| it.to_string())?;
+        let listed = http::request_logged_in(&self.options, &self.admin, "GET", "/commands/connections")
+            .map_err(|it| it.to_string())?;
+        let mut connections = ["connections", "secure_connections"].into_iter().flat_map(|key| listed[key].as_array());
+        if connections.any(|all| all.iter().any(|it| it["session_id"] == client.status().session.0)) {
+            return Ok(());
+        }
+        Err(format!(
+            "{} is not the server whose admin port is {}; name its client port with --server",
+            self.options.servers[0], self.admin
+        ))
     }
 
     /// `None` is the configured placement. A `time` of zero ends the search.

@@ -33,6 +33,7 @@ use ringkeeper_wire::codec::Chunks;
 use ringkeeper_wire::codec::touches::Touches;
 use ringkeeper_wire::marks::mark;
 
+use super::learners::ack_timer::AckTimer;
 use super::learners::{LearnerLimits, LearnerLink, Learners, LinkStage, MasterEffect};
 use super::sessions::Peers;
 use super::view::Views;
@@ -215,6 +216,8 @@ pub struct Leader {
     /// The last zxid on this server's disk, which counts as its own ACK. Never decreases. It can be below
     /// `last_committed`, because followers alone can form a quorum.
     own_durable_zxid: Zxid,
+    /// Measures the time from a proposal until this server's disk has it.
+    own_disk_timer: AckTimer,
     /// A proposal that our own disk lacked at the last check, and since when.
     awaited_own_ack: Option<(Zxid, Instant)>,
     /// For each `sync` of this server's own clients: the round of pings that it waits for, in ascending order. The
@@ -272,6 +275,7 @@ impl Leader {
             last_proposed: last,
             last_committed: last,
             own_durable_zxid: last,
+            own_disk_timer: AckTimer::default(),
             awaited_own_ack: None,
             own_syncs: VecDeque::new(),
             round_needed_by_syncs: 0,

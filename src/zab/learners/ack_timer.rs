@@ -1,4 +1,4 @@
-//! Measures how long a follower takes to acknowledge a proposal, one proposal at a time.
+//! Measures how long a voter takes to acknowledge a proposal, one proposal at a time.
 
 use ringkeeper_wire::base::{Instant, Zxid};
 

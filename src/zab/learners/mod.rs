@@ -6,7 +6,7 @@
 //!
 //! Source: ZK: LearnerMaster, LearnerHandler (spec: quorum 8 to 10).
 
-mod ack_timer;
+pub(crate) mod ack_timer;
 mod backlog;
 mod claims;
 mod fault;

@@ -173,7 +173,13 @@ pub(super) fn sync(shell: &Shell, args: &CopyArgs) -> Outcome {
         );
     }
     let mut nodes = source.stream(args.walk_options())?;
-    transfer(shell, (&source, with_root(source.take_root(&mut nodes)?, nodes)), &target, args.walk_options(), ExtraZnodes::Delete)
+    transfer(
+        shell,
+        (&source, with_root(source.take_root(&mut nodes)?, nodes)),
+        &target,
+        args.walk_options(),
+        ExtraZnodes::Delete,
+    )
 }
 
 /// The fate of znodes that only the target has.
@@ -258,7 +264,8 @@ fn note_ephemerals(count: usize, others: usize) -> Outcome {
 fn confirm_sequences(shell: &Shell, source: &Location, root: &str, steps: &Plan<'_>) -> Outcome {
     // A name that the user has chosen for the root may end in a date.
     let is_renamed = sequence(&source.name("/")) != sequence(root);
-    let copied = steps.iter().filter(|(path, step)| matches!(step, CopyStep::Create(_)) && !(*path == "/" && is_renamed));
+    let copied =
+        steps.iter().filter(|(path, step)| matches!(step, CopyStep::Create(_)) && !(*path == "/" && is_renamed));
     let Some(path) = copied.map(|(path, _)| join(root, path)).find(|path| sequence(path).is_some()) else {
         return Ok(());
     };

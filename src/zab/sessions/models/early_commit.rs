@@ -183,15 +183,20 @@ fn each_rule_is_needed() {
 }
 
 /// Rule C7 in steady state. Times count from the proposal. `f` is the writer's follower and `g` the other one. `ways`
-/// has the one-way times from the leader to `f`, from the leader to `g`, and from `f` to `g`.
-fn is_seen_everywhere(ways: [u64; 3], disks: [u64; 3], delay: impl Fn(u64, u64, u64) -> u64) -> bool {
+/// has the one-way times from the leader to `f`, from the leader to `g`, and from `f` to `g`. A write of `g`'s own client
+/// comes directly before, so `g` has a delay too. `delay` gets the follower's round trip and the shortest one, and the
+/// times of the follower's disk, the leader's, and the slower follower's.
+fn is_seen_everywhere(ways: [u64; 3], disks: [u64; 3], delay: impl Fn([u64; 2], [u64; 3]) -> u64) -> bool {
     let ([to_f, to_g, f_to_g], [leaders_disk, fs_disk, gs_disk]) = (ways, disks);
     let mut acks = [leaders_disk, 2 * to_f + fs_disk, 2 * to_g + gs_disk];
     acks.sort_unstable();
     let leader_commits = acks[1];
-    let commits = |way: u64, disk: u64, delay: u64| way + leader_commits.min(disk.max(leaders_disk) + delay);
-    let reply = commits(to_f, fs_disk, delay(2 * to_f, fs_disk, fs_disk.max(gs_disk)));
-    leader_commits < reply + to_f && commits(to_g, gs_disk, 0) <= reply + f_to_g
+    let commits = |way: u64, disk: u64| {
+        let delay = delay([2 * way, 2 * to_f.min(to_g)], [disk, leaders_disk, fs_disk.max(gs_disk)]);
+        way + leader_commits.min(disk.max(leaders_disk) + delay)
+    };
+    let reply = commits(to_f, fs_disk);
+    leader_commits < reply + to_f && commits(to_g, gs_disk) <= reply + f_to_g
 }
 
 #[test]
@@ -199,13 +204,15 @@ fn every_member_commits_a_write_before_its_client_can_reach_it() {
     let triples = |values: [u64; 5]| values.into_iter().flat_map(move |a| values.map(|b| values.map(|c| [a, b, c])));
     // No detour is faster than the direct way.
     let is_triangle = |[a, b, c]: &[u64; 3]| a.abs_diff(*b) <= *c && *c <= a + b;
-    let holds = |delay: &dyn Fn(u64, u64, u64) -> u64| {
+    let holds = |delay: &dyn Fn([u64; 2], [u64; 3]) -> u64| {
         let mut layouts = triples([50, 500, 1_000, 2_000, 30_000]).flatten().filter(is_triangle);
         layouts.all(|ways| {
             triples([20, 200, 1_000, 5_000, 50_000]).flatten().all(|disks| is_seen_everywhere(ways, disks, delay))
         })
     };
-    assert!(holds(&reply_delay_us));
-    assert!(!holds(&|_, own, slowest| reply_delay_us(0, own, slowest)), "without the head start");
-    assert!(!holds(&|round_trip, own, _| reply_delay_us(round_trip, own, own)), "without the other disk");
+    assert!(holds(&|[_, shortest], [own, leaders, slowest]| reply_delay_us(shortest, own.max(leaders), slowest)));
+    assert!(!holds(&|_, [own, leaders, slowest]| reply_delay_us(0, own.max(leaders), slowest)), "no head start");
+    assert!(!holds(&|[_, shortest], _| reply_delay_us(shortest, 0, 0)), "without the other disk");
+    assert!(!holds(&|[_, shortest], [own, _, slowest]| reply_delay_us(shortest, own, slowest)), "no leader's disk");
+    assert!(!holds(&|[trip, _], [own, leaders, slowest]| reply_delay_us(trip, own.max(leaders), slowest)), "own trip");
 }
