@@ -86,7 +86,14 @@ fn parts_of_a_write(mut tree: Tree, paths: &[String]) {
     let requests: Vec<_> = paths.iter().map(|path| set_data(1, path, &DATA)).collect();
     let rules = Rules { auth: AuthRules::default(), extended_types: true, enforce_quota: false };
     let ids = [Id::new("world", "anyone")];
-    let prep = Prep { tree: &tree, rules: &rules, ids: &ids, ephemerals: Ok(()), withholds_ttl: false };
+    let prep = Prep {
+        tree: &tree,
+        rules: &rules,
+        ids: &ids,
+        ephemerals: Ok(()),
+        withholds_ttl: false,
+        verdicts: Default::default(),
+    };
     let decoded: Vec<_> = requests.iter().map(|request| decode(request)).collect();
     meter::count("part: setData judged", COUNT, || {
         for request in &decoded {
