@@ -43,7 +43,9 @@ fn the_leader_commits_before_the_writer_can_ask_it() {
     // The usual plan sometimes delays a packet by more than the head start.
     let plan = Plan { peer_delay_us: 20, disk_delay_us: 20, ..fault_free_plan() };
     scenario(&plan, "the ACK has a head start", Invariant(71), |s| {
-        connect_far(s, 1)?;
+        let [leader, ..] = connect_far(s, 1)?;
+        // A simulated follower does not end its turn at news from its disk. So the leader's notice must come last.
+        s.slow_down_disk_ms(leader, 1);
         (0..10).try_for_each(|_| write_and_look_elsewhere(s, 18_000))
     });
 }
