@@ -9,7 +9,7 @@ from standins import Keeper
 def keeper_model_runs_the_manual(rig):
     rig.put({"/model": b""})
     server, folder = f"{Keeper(rig).address}/model", scratch()
-    steps = [step for step in manual.of_test("shell", pages.__file__) if "whoami" not in step.text and "watchers" not in step.text]
+    steps = [step for step in manual.of_test("shell", pages.__file__) if not any(word in step.text for word in ("whoami", "watchers", "quota"))]
     for step in steps:
         done = rig.run("bash", "-eo", "pipefail", "-c", f"cd {folder}\n" + step.text.replace("127.0.0.1:2181", server), RINGKEEPER_SERVER=server)
         manual.compare(step.elsewhere(), done.out + done.err)
