@@ -26,8 +26,7 @@ def test_silence_is_no_outage_and_a_hook_asks_only_if_pods_go():
 def test_a_refused_login_is_no_outage_and_matters_only_for_a_change(ensemble):
     three = ensemble(3)
     first = three[1]
-    with socket.create_server((first.host, 0)) as free:
-        port = free.getsockname()[1]
+    [port] = servers.unused_ports(1)
     first.settings = f"enforce.auth.enabled=true\nenforce.auth.schemes=digest\nadmin.enableServer=true\nadmin.serverPort={port}\n"
     first.restart()
     server = f"{first.host}:{first.client_port}"

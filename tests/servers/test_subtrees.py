@@ -2,10 +2,15 @@
 
 import json
 import random
+import re
 
 import pytest
 import subtrees
 from desk import Desk
+
+
+def without_progress(said):
+    return re.sub(r"(?m)^\d+ znodes read, now at .*\n", "", said)
 
 
 @pytest.fixture(params=["ringkeeper", "apache39"])
@@ -15,7 +20,7 @@ def server(request, ensemble):
 
 @pytest.fixture
 def shell(server, ringkeeper):
-    return lambda *words, code=0: ringkeeper("shell", "-s", server.where, *map(str, words), code=code)
+    return lambda *words, code=0: without_progress(ringkeeper("shell", "-s", server.where, *map(str, words), code=code))
 
 
 def test_each_command_keeps_its_order(server, shell, tmp_path):
@@ -97,4 +102,4 @@ def test_long_lists_after_many_leaves_are_complete(ensemble, ringkeeper):
     with server.connect() as client:
         for at in range(0, len(all_paths), 100):
             subtrees.fill(client, all_paths[at : at + 100], b"")
-    assert ringkeeper("shell", "-s", server.where, "find", "/t").splitlines() == all_paths
+    assert without_progress(ringkeeper("shell", "-s", server.where, "find", "/t")).splitlines() == all_paths
