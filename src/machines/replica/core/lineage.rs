@@ -34,7 +34,7 @@ pub(crate) enum LineageState {
     /// Disk and memory agree, except for the records in the journal's queue.
     #[default]
     Same,
-    /// The driver is reloading the state from disk ([`ReadEffect::Reload`](crate::replica::ReadEffect::Reload)), or rewinding the journal
+    /// The driver is reloading the state from disk ([`ReadEffect::Reload`]), or rewinding the journal
     /// (`truncation.rs`). The journal begins no write meanwhile.
     Reading,
     // The module's comment describes these three states.

@@ -49,7 +49,7 @@ enum ListProgress {
 }
 
 impl Committed {
-    /// As [`Shard::cost`], for the reply to a getChildren.
+    /// As `cost`, for the reply to a getChildren.
     pub(crate) fn listing_cost(&self, parent: &Node<'_>) -> Cost {
         let count = parent.num_children();
         match self.listings.are_many(count) {
