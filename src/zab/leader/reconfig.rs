@@ -18,6 +18,22 @@ impl Leader {
         view.has_quorum_of(|id| id == self.me || self.followers().any(|link| link.server == id))
     }
 
+    /// Whether a reconfiguration waits for a lagging follower, whose place the observers that it promotes could take. They
+    /// acknowledge nothing until an election makes them followers, so the caller steps down.
+    pub fn lacks_promoted_observers(&self) -> bool {
+        self.views.next.as_ref().is_some_and(|next| {
+            let has_quorum_with = |counts: &dyn Fn(&LearnerLink) -> bool| {
+                let is_there = |link: &LearnerLink| link.stage == LinkStage::Live && counts(link);
+                next.has_quorum_of(|id| {
+                    id == self.me || self.learners.iter().any(|(_, it)| it.server == id && is_there(it))
+                })
+            };
+            has_quorum_with(&|link| !link.observes)
+                && has_quorum_with(&|link| self.learners.is_in_sync(link))
+                && !has_quorum_with(&|link| !link.observes && self.learners.is_in_sync(link))
+        })
+    }
+
     /// Whether a reconfiguration is blocked only because this server's disk has not stored it. The caller steps down if
     /// the disk has stalled.
     ///

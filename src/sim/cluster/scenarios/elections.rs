@@ -133,6 +133,22 @@ fn a_leaders_disk_hangs_while_an_observer_is_promoted() {
     });
 }
 
+/// As above, but the disk is a follower's. The leader must not wait for syncLimit.
+/// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
+#[test]
+fn a_followers_disk_hangs_while_an_observer_is_promoted() {
+    let plan = Plan { votes: vec![true, true, true, false], reconfigs: true, ..fault_free_plan() };
+    scenario(&plan, "a lagging follower holds up a new list", Invariant(40), |s| {
+        let [_, follower, hung, observer] = s.roles();
+        s.connect_to(follower)?;
+        s.wait_ms(100)?;
+        s.stall_disk_ms(hung, FOREVER_MS);
+        let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
+        s.send_request(reconfig(joining, ""));
+        s.must_survive(hung, LastingFault::DiskHangs)
+    });
+}
+
 /// A follower that feeds observers can no longer send, just as a quorum needs the promoted observer. The observer must
 /// go straight to the next leader.
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).

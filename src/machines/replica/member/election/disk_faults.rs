@@ -36,6 +36,9 @@ impl Member {
             return self
                 .leave_role(RoleExit::dropping_clients("this server's disk has stalled during a reconfiguration"), cx);
         }
+        if leader.lacks_promoted_observers() && mark("a lagging follower holds up a new list") {
+            return self.leave_role(RoleExit::dropping_clients("a follower has stalled during a reconfiguration"), cx);
+        }
         // If the journal cannot be read in time for a learner, send it a snapshot from memory.
         let cannot_wait_for_reads = !leader.is_established() || self.stalls.is_stalled();
         if cannot_wait_for_reads && let Some(mut handler) = self.sync_handler() {
