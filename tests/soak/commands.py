@@ -33,6 +33,10 @@ def routes(member):
     return sorted(it for it in set(found) if not SKIPPED_ROUTES.search(it))
 
 
+def last_zxid(member):
+    return re.search(r"Zxid: (\w+)", servers.four_letter_word(member.client_port, "srvr").decode())[1]
+
+
 def timed(work, *arguments, **options):
     began = time.monotonic()
     result = work(*arguments, **options)
@@ -50,13 +54,12 @@ def measure(shape, count, delay):
         server, admin = (subtrees.Relay(port, delay).address if delay else f"127.0.0.1:{port}" for port in ports)
         variables = SUPER | {"RINGKEEPER_SERVER": server, "RINGKEEPER_ADMIN": admin}
         caller = types.SimpleNamespace(admin=admin, data=Path(member.data))
-        zxid = lambda: re.search(r"Zxid: (\w+)", servers.four_letter_word(member.client_port, "srvr"))[1]  # noqa: E731
         for route in routes(member):
-            (status, _), ms = timed(http, caller, f"{route}?path=/t&text=absent&subtree=true&at={zxid()}")
+            (status, _), ms = timed(http, caller, f"{route}?path=/t&text=absent&subtree=true&at={last_zxid(member)}")
             rows |= {f"GET {route}": ms} if status == 200 else {}
         moment = None
         for command in COMMANDS:
-            moment = zxid() if command.startswith("shell mv") else moment
+            moment = last_zxid(member) if command.startswith("shell mv") else moment
             process = desk.spawn(*command.format(folder, moment).split(), env=variables)
             said, rows[command.format("DIR", "ZXID")] = timed(subprocess.Popen.communicate, process)
             assert process.returncode in (0, 1), f"{command}: {said[0][-500:]}"
