@@ -190,6 +190,7 @@ impl<M: Machine> Cluster<M> {
         }
         let digest = tree.digest();
         match self.ground_truth.digest(zxid) {
+            None if self.ground_truth.lacks_digest(zxid) => {}
             None => {
                 return Err(violation!([20], "member {member} restarts at {zxid:#x}, which nobody proposed"));
             }

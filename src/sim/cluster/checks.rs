@@ -184,7 +184,7 @@ impl<M: Machine> Cluster<M> {
         }
         // Only a leader whose tree came as a snapshot may withhold digests (`zab/quorum.md`, section 8.3). After a restart
         // it must assume that, if its progress files are those of a journal that was replaced, as by a restore.
-        let may_be_a_copy = self.members[leader].snapshots_received > 0 || self.members[leader].incarnation > 1;
+        let may_be_a_copy = self.members[leader].snapshots_received > 0 || self.members[leader].incarnation > 0;
         let lacks_digest = entry.digest.is_none() && !matches!(entry.txn, Txn::Error { .. });
         if lacks_digest && !may_be_a_copy {
             return Err(violation!([42], "member {leader} proposes {} without a digest", entry.header.zxid));

@@ -185,6 +185,11 @@ impl Ledger {
         }
     }
 
+    /// Whether `zxid` was proposed, but its digest is not known yet.
+    pub(super) fn lacks_digest(&self, zxid: i64) -> bool {
+        self.proposals.get(&self.txn_zxid(zxid)).is_some_and(|proposal| proposal.digest.is_none())
+    }
+
     /// Records that `member` logs or proposes a transaction after `last`, and returns whether it is new. A zxid must
     /// have one body and one predecessor, and come from its epoch's leader (invariants 20, 21, 27).
     pub(super) fn on_proposal(&mut self, member: usize, last: i64, zxid: i64, body: &[u8]) -> Result<bool, Failure> {

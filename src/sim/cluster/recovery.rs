@@ -142,7 +142,7 @@ impl<M: Machine> Cluster<M> {
     /// Checks that the founder's state was really proposed, and includes every committed transaction of any survivor.
     fn check_founder(&self, plan: &NewEnsemble, state: &State, last_zxids: &[(ServerId, Zxid)]) -> Result<(), Failure> {
         let (ledger, chosen) = (&self.ground_truth, state.zxid.0);
-        if ledger.digest(chosen) != Some(state.tree.digest()) {
+        if ledger.digest(chosen) != Some(state.tree.digest()) && !ledger.lacks_digest(chosen) {
             return Err(format!("a recovery goes on from a state at {chosen:#x} that nobody proposed").into());
         }
         if !plan.may_lose_writes && !ledger.lineage_contains(chosen, ledger.committed()) {
