@@ -16,8 +16,10 @@ use super::listener::Task;
 use super::session::Request;
 use super::{Error, Event, Options, Status, Watch, WatchType};
 
-/// The most requests that [`pipelined`] keeps in flight. A server accepts 1,000 from all its clients together.
-const IN_FLIGHT_MAX: usize = 128;
+/// How many requests [`pipelined`] keeps in flight.
+const IN_FLIGHT: usize = 128;
+/// The most that [`pipelined_small`] keeps in flight. Apache stops reading at 1,000 from all its clients together.
+const SMALL_IN_FLIGHT_MAX: usize = 900;
 /// Most reads fit into a record of this size.
 const RECORD_BYTES: usize = 96;
 /// How long dropping a client waits for the server to close the session.
@@ -218,11 +220,23 @@ impl<T> Pending<T> {
 
 /// Reads ahead in an iterator that makes requests, so that many are in flight while the caller waits for the first.
 pub fn pipelined<T>(requests: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
-    let (mut requests, mut window) = (requests.fuse(), VecDeque::new());
+    read_ahead(requests, IN_FLIGHT)
+}
+
+/// As [`pipelined`], for requests and replies that are small, such as stats. A long series gets more requests in flight.
+pub fn pipelined_small<T>(requests: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+    read_ahead(requests, SMALL_IN_FLIGHT_MAX)
+}
+
+/// The window grows only with the requests that the caller has taken, so that few writes follow an early failure.
+fn read_ahead<T>(requests: impl Iterator<Item = T>, most: usize) -> impl Iterator<Item = T> {
+    let (mut requests, mut window, mut taken) = (requests.fuse(), VecDeque::new(), 0);
     std::iter::from_fn(move || {
-        if window.len() <= IN_FLIGHT_MAX / 2 {
-            window.extend(requests.by_ref().take(IN_FLIGHT_MAX - window.len()));
+        let size = taken.clamp(IN_FLIGHT, most);
+        if window.len() <= size / 2 {
+            window.extend(requests.by_ref().take(size - window.len()));
         }
+        taken += 1;
         window.pop_front()
     })
 }

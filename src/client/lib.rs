@@ -44,7 +44,7 @@ pub use diagnosis::{Protocol, why_no_answer};
 pub use dial::Handshake;
 pub use error::{Cause, Error, Outage};
 pub use extensions::{Abilities, ChildrenPage};
-pub use handle::{Client, Pending, pipelined};
+pub use handle::{Client, Pending, pipelined, pipelined_small};
 pub use options::{Login, Options, parse_address};
 pub use requests::{ANY_VERSION, Node, Reconfig};
 pub use ringkeeper_auth::sasl::{Keytab, User};

@@ -62,6 +62,17 @@ def test_round_trips_follow_the_size_and_the_depth(ensemble, shape, most):
         assert 3 < relay.round_trips <= most, words
 
 
+def test_a_long_series_of_small_requests_has_many_in_flight(ensemble):
+    desk = Desk(one := ensemble(1, start=False))
+    server = one.__enter__()[1]
+    with server.connect() as client:
+        subtrees.fill(client, subtrees.paths("wide", 10_000))
+    for words in ["ls", "-l", "/t"], ["acl", "-r", "-y", "/t", "world:anyone:cdrwa"]:
+        relay = subtrees.Relay(server.client_port, 0.02)
+        desk.run("shell", "-s", relay.address, *words)
+        assert 3 < relay.round_trips <= 65, words
+
+
 def test_put_creates_or_overwrites(server, shell):
     assert "-p creates it" in shell("put", "/a/b", "one", code=3)
     assert [json.loads(shell("put", "-p", "/a/b", value, "--json"))["version"] for value in ("one", "two")] == [0, 1]

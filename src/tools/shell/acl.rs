@@ -1,7 +1,7 @@
 //! The shell command `acl`, and the text form of an ACL entry: `SCHEME:ID:PERMS`.
 
 use clap::Args;
-use ringkeeper_client::{Client, pipelined};
+use ringkeeper_client::{Client, pipelined_small};
 use ringkeeper_history::undo::Rights;
 use ringkeeper_state::tree::acl::{permits, redact};
 use ringkeeper_state::tree::auth::AuthRules;
@@ -59,7 +59,7 @@ pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
 pub(crate) fn set_all<'a>(client: &Client, changes: impl Iterator<Item = (String, &'a [Acl], i32)>) -> Outcome {
     let mut progress = start_progress();
     for (done, (set, path)) in
-        pipelined(changes.map(|(path, acl, version)| (client.set_acl(&path, acl, version), path))).enumerate()
+        pipelined_small(changes.map(|(path, acl, version)| (client.set_acl(&path, acl, version), path))).enumerate()
     {
         set.found().about(path)?;
         signals::check()?;

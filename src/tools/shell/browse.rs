@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use clap::Args;
-use ringkeeper_client::{Client, Error, pipelined};
+use ringkeeper_client::{Client, Error, pipelined_small};
 use ringkeeper_wire::base::{ErrorCode, Stat, path};
 use ringkeeper_wire::codec::extension::Details;
 use unicode_width::UnicodeWidthStr;
@@ -128,7 +128,8 @@ fn past_children(shell: &Shell, parent: &str, when: &When) -> Outcome<Vec<Listed
 
 fn with_stats(client: &Client, parent: &str, names: Vec<String>) -> Outcome<Vec<Listed>> {
     let (mut listed, mut progress, count) = (Vec::new(), start_progress(), names.len());
-    for (stat, name) in pipelined(names.into_iter().map(|name| (client.stat(&paths::join(parent, &name), false), name)))
+    for (stat, name) in
+        pipelined_small(names.into_iter().map(|name| (client.stat(&paths::join(parent, &name), false), name)))
     {
         signals::check()?;
         progress.report_if_due(|| format!("{} of {count} children read", listed.len()));
