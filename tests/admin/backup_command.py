@@ -410,3 +410,10 @@ def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
             assert "intact: 5 znodes" in backup("verify", directory)
         backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 0x", "RK7018"])
         assert value_at(directory, hex(last.mzxid), server) == b"before the loss"
+        # Its zxids can pass the old ones without any restore.
+        with Server(APACHES_RULE) as empty, Following(directory, via=[with_identity_of(server, empty)]) as following:
+            while (newest := write(empty, b"after the loss")).mzxid <= last.mzxid:
+                pass
+            following.reach(newest.mzxid)
+        backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 0x", "RK7018"])
+        assert value_at(directory, hex(newest.mzxid), server) == b"after the loss"

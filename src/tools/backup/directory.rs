@@ -262,31 +262,20 @@ fn newest(parts: &[Part<'_>]) -> Outcome<Contents> {
             let (end, zxid) = (contents.zxid_and_time(), contents.zxid);
             Err(damaged(&part.log(), why).hint(&format!("it can be read up to {end}: give --at {zxid} for that state")))
         }
-        _ => check_no_loss(parts, contents.zxid).map(|()| contents),
+        _ => Ok(contents),
     }
 }
 
 /// Guards against restoring the state of an ensemble that has lost its data. Such a loss shows as a part that starts at
 /// a lower zxid than the previous part ended with.
-///
-/// - If `newest` is still below the zxid before the loss, this fails. The newest state is probably an almost empty
-///   tree.
-/// - If zxids have risen above it again, as they do after a restore, this only warns.
-fn check_no_loss(parts: &[Part<'_>], newest: Zxid) -> Outcome {
+/// Only the operator knows whether the data has been restored since.
+pub(super) fn check_no_loss(directory: &Path, newest: Zxid) -> Outcome {
+    let parts = parts(directory)?;
     let starts = parts[1..].iter().filter_map(|part| part.header().ok());
     let Some(loss) = starts.filter(|it| it.zxid < it.previous_end_zxid).max_by_key(|it| it.previous_end_zxid) else {
         return Ok(());
     };
-    let (zxid_before_loss, what) =
-        (loss.previous_end_zxid, format!("the servers have lost data before {}", utc(loss.time)));
-    if newest < zxid_before_loss {
-        return Err(CommandError::new(
-            NOT_COVERED,
-            format!("{what}: give --at {zxid_before_loss} for the state before that, or --at {newest} for the newest"),
-        ));
-    }
-    print_stderr(&format!(
-        "warning: {what}, and this state is a later one; `ringkeeper backup verify` shows the times for --at"
-    ));
-    Ok(())
+    let (before, time) = (loss.previous_end_zxid, utc(loss.time));
+    let choice = format!("give --at {before} for the state before that, or --at {newest} for the newest");
+    Err(CommandError::new(NOT_COVERED, format!("the servers have lost data before {time}: {choice}")))
 }

@@ -9,10 +9,11 @@ use ringkeeper_history::{Query, UnlistedEnds};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::codec::txn::{Entry, TxnHeader};
 
-use super::directory::{Part, list_parts, parts, state_at};
+use super::contents::Contents;
+use super::directory::{Part, check_no_loss, list_parts, parts, state_at};
 use super::log::{Frame, LogError, entries};
 pub(crate) use super::verify::directory as describe;
-use super::with_path;
+use super::{print_stderr, with_path};
 use crate::error::{CommandError, Outcome};
 
 /// Whether `path` is the directory of a continuous backup.
@@ -20,13 +21,23 @@ pub(crate) fn is_continuous_backup(path: &Path) -> bool {
     list_parts(path, "log").is_ok_and(|parts| parts.iter().any(|part| part.snapshot().exists()))
 }
 
+fn state_to_read(directory: &Path, at: Option<Moment>) -> Outcome<Contents> {
+    let contents = state_at(directory, at)?;
+    if at.is_none()
+        && let Err(why) = check_no_loss(directory, contents.zxid)
+    {
+        print_stderr(&format!("warning: {}", why.sentence()));
+    }
+    Ok(contents)
+}
+
 pub(crate) fn newest_tree(directory: &Path) -> Outcome<Tree> {
-    Ok(state_at(directory, None)?.tree)
+    Ok(state_to_read(directory, None)?.tree)
 }
 
 /// Returns the subtree at `top` as it was at the moment `at`, or in the newest state.
 pub(crate) fn past(directory: &Path, top: &str, at: Option<Moment>, depth: Option<u32>) -> Outcome<Past> {
-    let contents = state_at(directory, at)?;
+    let contents = state_to_read(directory, at)?;
     let (znodes, time) = (contents.subtree(top, depth), contents.time.unwrap_or_default());
     Ok(Past { zxid: contents.zxid, time, znodes, hidden: Vec::new(), known: Known::default() })
 }

@@ -215,7 +215,11 @@ fn load(args: &RestoreArgs) -> Outcome<Contents> {
 /// Loads and checks a backup file, or the state of a continuous backup at `at`.
 pub(crate) fn load_state(path: &Path, at: Option<Moment>, ignore_digest: bool) -> Outcome<Contents> {
     if !is_stdio(path) && path.is_dir() {
-        return directory::state_at(path, at);
+        let contents = directory::state_at(path, at)?;
+        if at.is_none() {
+            directory::check_no_loss(path, contents.zxid)?;
+        }
+        return Ok(contents);
     }
     if at.is_some() {
         return Err(CommandError::new(directory::NOT_COVERED, "a backup file holds only one state")
