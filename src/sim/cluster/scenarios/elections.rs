@@ -116,37 +116,27 @@ fn the_disk_of_a_successor_is_slower_than_a_short_init_limit() {
     });
 }
 
-/// The leader's disk hangs, so a promotion cannot commit. The other members must take over.
-/// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
+/// A voter's disk hangs, so a promotion cannot commit. If that voter leads, the other members must take over. If it
+/// follows, the leader must not wait for syncLimit.
+/// Without the marked branches, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
-fn a_leaders_disk_hangs_while_an_observer_is_promoted() {
+fn a_disk_hangs_while_an_observer_is_promoted() {
     let plan = Plan { votes: vec![true, true, true, false], reconfigs: true, ..fault_free_plan() };
-    scenario(&plan, "a stalled leader holds up a new list", Invariant(40), |s| {
-        let [leader, follower, _, observer] = s.roles();
-        s.connect_to(follower)?;
-        s.wait_ms(100)?;
-        s.stall_disk_ms(leader, FOREVER_MS);
-        // Three of the four must log the list, and an observer acknowledges nothing.
-        let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
-        s.send_request(reconfig(joining, ""));
-        s.must_survive(leader, LastingFault::DiskHangs)
-    });
-}
-
-/// As above, but the disk is a follower's. The leader must not wait for syncLimit.
-/// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
-#[test]
-fn a_followers_disk_hangs_while_an_observer_is_promoted() {
-    let plan = Plan { votes: vec![true, true, true, false], reconfigs: true, ..fault_free_plan() };
-    scenario(&plan, "a lagging follower holds up a new list", Invariant(40), |s| {
-        let [_, follower, hung, observer] = s.roles();
-        s.connect_to(follower)?;
-        s.wait_ms(100)?;
-        s.stall_disk_ms(hung, FOREVER_MS);
-        let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
-        s.send_request(reconfig(joining, ""));
-        s.must_survive(hung, LastingFault::DiskHangs)
-    });
+    for (is_leaders, mark) in
+        [(true, "a stalled leader holds up a new list"), (false, "a lagging follower holds up a new list")]
+    {
+        scenario(&plan, mark, Invariant(40), |s| {
+            let [leader, follower, other, observer] = s.roles();
+            let hung = if is_leaders { leader } else { other };
+            s.connect_to(follower)?;
+            s.wait_ms(100)?;
+            s.stall_disk_ms(hung, FOREVER_MS);
+            // Three of the four must log the list, and an observer acknowledges nothing.
+            let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
+            s.send_request(reconfig(joining, ""));
+            s.must_survive(hung, LastingFault::DiskHangs)
+        });
+    }
 }
 
 /// A follower that feeds observers can no longer send, just as a quorum needs the promoted observer. The observer must
