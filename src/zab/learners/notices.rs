@@ -37,6 +37,10 @@ impl Learners {
         std::mem::take(&mut self.are_notices_new)
     }
 
+    pub fn notice_of(&self, link: LinkId) -> Option<&Bytes> {
+        self.links.get(&link)?.notice.as_ref()
+    }
+
     /// Each learner's last notice. `None` for a learner that has acknowledged NEWLEADER without one.
     pub fn notices(&self) -> impl Iterator<Item = (ServerId, Option<&Bytes>)> {
         let known = self.links.values().filter(|link| link.notice.is_some() || link.stage >= LinkStage::Acked);

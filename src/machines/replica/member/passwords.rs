@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use ringkeeper_state::mail::ToShard;
 use ringkeeper_state::session::{IdRanges, Passwords, Secret, SecretBytes};
-use ringkeeper_wire::base::{Epoch, Instant, ServerId, ShardId};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SessionId, ShardId};
 use ringkeeper_wire::codec::{Reader, Writer};
 use ringkeeper_wire::marks::mark;
 
@@ -142,6 +142,17 @@ impl Member {
         let mut secret = shared.secret.clone();
         secret.merge(&notice.secret);
         self.review_secret_from(secret, cx);
+    }
+
+    /// Rule W6. Call before a learner's request to upgrade a local session is ordered or relayed.
+    pub(super) fn keep_upgraded_password(&mut self, link: LinkId, session: SessionId, cx: &mut Context<'_>) {
+        let Some(shared) = self.shared_secret.as_ref().filter(|shared| shared.secret.is_in_force()) else { return };
+        let notice = self.role.learners().and_then(|learners| Notice::decode(learners.notice_of(link)?));
+        if notice.is_some_and(|it| !it.secret.is_in_force()) && mark("an upgraded session keeps its password") {
+            let mut secret = shared.secret.clone();
+            secret.older_sessions.iter_mut().for_each(|older| older.add([session].into_iter()));
+            self.review_secret_from(secret, cx);
+        }
     }
 
     /// Rule W7. Call when the first epoch of a new ensemble is established.

@@ -1,10 +1,12 @@
 //! Scripted simulations of the session secret that members generate. Each client has a right password, so a refused
 //! reconnection violates invariant 50.
 
+use ringkeeper_wire::base::open_acl;
+
 use super::script::CLIENT;
 use super::*;
 use crate::client::ClientState;
-use crate::protocol::password;
+use crate::protocol::{Op, password};
 
 fn plan() -> Plan {
     Plan { shares_secret: true, ..fault_free_plan() }
@@ -42,6 +44,27 @@ fn a_session_is_older_than_the_secret() {
         reinstall(s, follower, false)?;
         reinstall(s, leader, false)?;
         visit_all(s)
+    });
+}
+
+/// The follower stops before it learns that the secret is in force.
+#[test]
+fn a_local_session_is_upgraded_as_the_secret_comes_into_force() {
+    let plan = Plan { local_sessions: true, ..plan() };
+    scenario(&plan, "an upgraded session keeps its password", Invariant(50), |s| {
+        let [leader, follower, old] = s.roles();
+        reinstall(s, old, true)?;
+        s.connect_to(follower)?;
+        s.stop(old);
+        s.members[old].epochs.is_old_release = false;
+        s.block_one_way(leader, follower);
+        s.boot(old)?;
+        s.until("the secret is in force", |s| s.members[leader].epochs.secret.is_in_force())?;
+        let acl = Some(open_acl().to_vec());
+        s.send_request(Op::Create { code: 1, path: "/owned".into(), data: None, acl, flags: 1, ttl: 0 });
+        s.wait_ms(50)?;
+        s.stop(follower);
+        s.connect_to(leader)
     });
 }
 

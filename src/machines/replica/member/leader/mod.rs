@@ -16,6 +16,7 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Service, Sizes};
 use ringkeeper_state::writers::Source;
 use ringkeeper_wire::base::{Epoch, LinkId, Origin, SessionId, Xid, Zxid};
+use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Elected, Leader, LeaderEffect, LearnerLimits, MasterEffect};
 
@@ -231,6 +232,9 @@ impl Member {
             MasterEffect::Request { link, request, ids } => {
                 // A waiting `reconfig` of this session must be ordered first.
                 self.order_parked_reconfig_of(request.session, cx);
+                if request.op == OpCode::CreateSession as i32 && self.ensemble.settings.local_sessions_upgrading {
+                    self.keep_upgraded_password(link, request.session, cx);
+                }
                 if let Some(mut handler) = self.lead_handler() {
                     handler.on_forwarded(link, request, ids, cx);
                 } else if let Some(mut handler) = self.follow_handler() {
