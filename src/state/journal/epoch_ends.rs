@@ -49,6 +49,11 @@ impl EpochEnds {
         skipping.or(reused).map(|end| end.last).filter(|_| zxid.counter() > 0)
     }
 
+    /// Whether the list has dropped the end of this transaction's epoch, so that [`EpochEnds::lacks`] cannot tell.
+    pub fn has_forgotten(&self, zxid: Zxid) -> bool {
+        zxid.counter() > 0 && zxid.epoch() < self.0[0].last.epoch()
+    }
+
     /// Reads what `Display` writes.
     pub fn parse(text: &str) -> Option<EpochEnds> {
         let end = |entry: &str| {
@@ -96,6 +101,12 @@ mod tests {
         let first = EpochEnds::default().with(zxid(1, 7), Epoch(2), 0);
         let ends = (3..40).fold(first, |ends, epoch| ends.with(zxid(epoch - 1, 0), Epoch(epoch), 0));
         assert_eq!(ends.lacks(zxid(1, 8), &ends), Some(zxid(1, 7)));
+    }
+
+    #[test]
+    fn an_epoch_is_forgotten_after_eight_later_ones_with_writes() {
+        let after = |last| (1..=last).fold(EpochEnds::default(), |ends, it| ends.with(zxid(it, 5), Epoch(it + 1), 0));
+        assert_eq!([1, 8, 9].map(|last| after(last).has_forgotten(zxid(1, 3))), [false, false, true]);
     }
 
     #[test]

@@ -53,10 +53,14 @@ pub enum LearnerEffect {
         epoch: i64,
     },
     /// DIFF: keep the whole log. The transactions that follow continue it.
-    Diff,
+    Diff {
+        /// What a ringkeeper leader says about its lineage (`quorum.md`, section 8.4).
+        text: Bytes,
+    },
     /// TRUNC: truncate everything above `to`, then call [`Learner::on_truncated`].
     Truncate {
         to: Zxid,
+        text: Bytes,
     },
     /// SNAP: forget everything. The leader's state at `zxid` follows as [`LearnerEffect::Stream`].
     Snapshot {
@@ -374,13 +378,13 @@ impl Learner {
                     return Err(LeaderFault::DiffWithoutData);
                 }
                 self.enter(LearnerStage::Syncing, now);
-                out.push(LearnerEffect::Diff);
+                out.push(LearnerEffect::Diff { text: packet.data.unwrap_or_default() });
                 Ok(())
             }
             (LearnerStage::Summarized, PacketKind::Trunc) => {
                 self.enter(LearnerStage::Truncating, now);
                 self.reset_log_end(packet.zxid);
-                out.push(LearnerEffect::Truncate { to: packet.zxid });
+                out.push(LearnerEffect::Truncate { to: packet.zxid, text: packet.data.unwrap_or_default() });
                 Ok(())
             }
             (LearnerStage::Summarized, PacketKind::Snap) => {

@@ -12,7 +12,7 @@ use ringkeeper_wire::marks::mark;
 use super::Member;
 use super::events::Context;
 use super::handlers::FollowHandler;
-use super::role::{Role, RoleExit};
+use super::role::{Master, Role, RoleExit};
 use crate::replica::core::Core;
 use crate::replica::recovery::CommitsOnDisk;
 use ringkeeper_state::journal::{EpochEnds, Trust};
@@ -20,7 +20,7 @@ use ringkeeper_state::journal::{EpochEnds, Trust};
 pub(super) const WRITES_MISSING: &str =
     "the server has acknowledged writes that the ensemble lacks, and stays out of it";
 
-/// Begins the line of NEWLEADER's text that has the [`EpochEnds`]. To Apache it is a comment.
+/// Begins the line of a leader's text that has the [`EpochEnds`]. To Apache it is a comment.
 const EPOCH_ENDS: &str = "#epoch-ends=";
 
 /// The pause before a member asks a leader again that may only be slow to apply its commits.
@@ -138,9 +138,13 @@ impl KnownCommits {
         self.epoch_ends.with(proposed.max(cx.core.storage.journal.last_appended()), epoch, self.tag)
     }
 
-    /// A line for NEWLEADER's text. `led_epoch` is `None` on an observer master.
-    pub(crate) fn epoch_ends_line(&self, led_epoch: Option<Epoch>, cx: &Context<'_>) -> String {
-        format!("\n{EPOCH_ENDS}{}\n", led_epoch.map_or(self.epoch_ends, |epoch| self.ends_before(epoch, cx)))
+    /// A line for the text of DIFF, TRUNC and NEWLEADER.
+    pub(crate) fn epoch_ends_line(&self, master: &Master<'_>, cx: &Context<'_>) -> String {
+        let ends = match master {
+            Master::Leader(leader) => self.ends_before(Epoch(leader.epoch()), cx),
+            Master::OfObservers(_) => self.epoch_ends,
+        };
+        format!("\n{EPOCH_ENDS}{ends}\n")
     }
 
     /// The state in memory is now a leader's snapshot, or is again the state on the disk.
@@ -307,12 +311,26 @@ impl FollowHandler<'_> {
         Ok(true)
     }
 
+    /// Checks the text of DIFF or TRUNC. Otherwise the leader's transactions could be logged on top of the missing
+    /// writes, and hide them from the operator.
+    pub(super) fn check_before_logging(&mut self, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        match mark("a member checks the ends of the epochs before it logs a DIFF") {
+            true => self.check_epoch_ends(&String::from_utf8_lossy(text), cx),
+            false => Ok(()),
+        }
+    }
+
     /// Checks the text of NEWLEADER, before a snapshot is written. Later writes can hide a loss from
     /// [`Self::check_snapshot`], but not from this check. Apache and 0.7 send no ends.
     pub(super) fn check_epoch_ends(&mut self, text: &str, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let commits = &mut self.ensemble.commits;
         let ends = text.lines().find_map(|line| EpochEnds::parse(line.strip_prefix(EPOCH_ENDS)?));
         commits.leaders_epoch_ends = ends.unwrap_or_default();
+        if commits.leaders_epoch_ends.has_forgotten(commits.through)
+            && mark("a member keeps its files if the leader has forgotten its epoch")
+        {
+            self.following.sync.keep_old_files();
+        }
         match commits.leaders_epoch_ends.lacks(commits.through, &commits.epoch_ends) {
             Some(after)
                 if commits.is_tracked

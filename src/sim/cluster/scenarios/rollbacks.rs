@@ -16,6 +16,8 @@ enum Lost {
     InKnownEpoch,
     /// In an epoch that the other members have never heard of, and therefore use again.
     InReusedEpoch,
+    /// As `InReusedEpoch`, but all writes change one znode. A newer write then makes the trees equal.
+    Overwritten,
     /// As `InKnownEpoch`, but the intact member has also logged a later epoch, and has lost its progress files.
     BeforeLostProgress,
 }
@@ -23,6 +25,12 @@ enum Lost {
 fn create_some(s: &mut Script, member: usize, name: &str, count: usize) -> Step {
     s.connect_to(member)?;
     (0..count).try_for_each(|number| s.request(create(&format!("/{name}{number}"), &open_acl())))?;
+    s.wait_ms(500)
+}
+
+fn set_some(s: &mut Script, member: usize, value: &str, count: usize) -> Step {
+    s.connect_to(member)?;
+    (0..count).try_for_each(|_| s.write(value.as_bytes()))?;
     s.wait_ms(500)
 }
 
@@ -35,11 +43,12 @@ fn roll_back_majority(s: &mut Script, lost: Lost, newer_count: usize) -> Step<(u
     for run in [&mut before, &mut *s] {
         create_some(run, intact, "common", 2)?;
     }
-    if lost == Lost::InReusedEpoch {
+    if matches!(lost, Lost::InReusedEpoch | Lost::Overwritten) {
         before.stop(leader);
         before.until("the others serve", |it| it.epoch() > s.epoch() && it.serves(intact))?;
     }
-    create_some(&mut before, intact, "lost", 5)?;
+    let change_some = if lost == Lost::Overwritten { set_some } else { create_some };
+    change_some(&mut before, intact, "lost", 5)?;
     let last_known = Zxid(before.members[intact].durable);
     if lost == Lost::BeforeLostProgress {
         before.hand_over_to(other)?;
@@ -61,7 +70,7 @@ fn roll_back_majority(s: &mut Script, lost: Lost, newer_count: usize) -> Step<(u
         // Skip the intact member's last epoch.
         s.make_leader(if s.roles() == [leader] { other } else { leader })?;
     }
-    create_some(s, leader, "newer", newer_count)?;
+    change_some(s, leader, "newer", newer_count)?;
     Ok((intact, last_known))
 }
 
@@ -128,6 +137,37 @@ fn a_member_without_progress_files_keeps_the_writes_of_its_earlier_epochs() {
 fn a_member_keeps_the_writes_whose_zxids_were_given_out_again() {
     let mark = "a member refuses a snapshot that contradicts its commits";
     scenario(&fault_free_plan(), mark, Invariant(80), report_and_rejoin(Lost::InReusedEpoch, 9));
+}
+
+/// The digests of the DIFF match. If the member logged it, its files would end with the leader's values.
+#[test]
+fn a_member_logs_nothing_on_top_of_its_missing_writes() {
+    let mark = "a member checks the ends of the epochs before it logs a DIFF";
+    scenario(&fault_free_plan(), mark, Invariant(80), |s| {
+        let (intact, last) = roll_back_majority(s, Lost::Overwritten, 9)?;
+        must_report(s, intact, last)?;
+        if s.members[intact].durable != last.0 {
+            return Err(violation!([80], "the member has logged another lineage over its own"));
+        }
+        rejoin(s, intact)?;
+        must_serve_again(s, intact)
+    });
+}
+
+/// Later writes hide the loss, and the leader no longer knows where its epoch ended.
+#[test]
+fn a_member_sets_its_files_aside_after_many_epochs() {
+    let mark = "a member keeps its files if the leader has forgotten its epoch";
+    scenario(&with_snapshots(), mark, Invariant(80), |s| {
+        let (intact, _) = roll_back_majority(s, Lost::Overwritten, 9)?;
+        for _ in 0..10 {
+            let [leader] = s.roles();
+            s.make_leader(3 - leader - intact)?;
+            set_some(s, leader, "later", 1)?;
+        }
+        s.boot(intact)?;
+        must_serve_again(s, intact)
+    });
 }
 
 /// The client's session is in the snapshot, so no restore can explain the missing writes.

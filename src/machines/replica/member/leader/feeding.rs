@@ -1,7 +1,7 @@
 //! Sends a joining learner the data that it lacks, and then subscribes it to new transactions (the *live stream*).
 //! `learner_sync.rs` chooses between DIFF, TRUNC and SNAP.
 
-use ringkeeper_wire::base::{Epoch, LinkId, ServerId, Zxid};
+use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 
 use super::learner_sync::send_snapshot;
 use crate::replica::StretchNews;
@@ -37,9 +37,8 @@ impl SyncHandler<'_> {
         }
         assert!(!cx.steps.has_commits(), "what is committed by now must be in the lineage that is sent");
         self.master.send_proposals(cx);
-        let catch_up = &self.ensemble.settings.catch_up;
         let queued_through =
-            self.learner_sync.begin(link, learner_last, catch_up, is_disk_stalled, &mut self.master, cx);
+            self.learner_sync.begin(link, learner_last, self.ensemble, is_disk_stalled, &mut self.master, cx);
         if let Some(through) = queued_through {
             self.start_live_stream(link, through, cx);
         }
@@ -70,8 +69,7 @@ impl SyncHandler<'_> {
 
     /// Everything up to `through` is queued for the learner. From here on it gets the live stream.
     fn start_live_stream(&mut self, link: LinkId, through: Zxid, cx: &mut Context<'_>) {
-        let led_epoch = if let Master::Leader(leader) = &self.master { Some(Epoch(leader.epoch())) } else { None };
-        let ends = self.ensemble.commits.epoch_ends_line(led_epoch, cx);
+        let ends = self.ensemble.commits.epoch_ends_line(&self.master, cx);
         let views = self.ensemble.views();
         let credentials = &self.ensemble.voting.credentials;
         let request = if self.master.learners().has_notice() { ASKS_FOR_NOTICES } else { "" };

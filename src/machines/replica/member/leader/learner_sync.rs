@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::replica::{CatchUp, Effects, ReadEffect, StretchEffect, StretchNews, StretchOrder};
+use crate::replica::{Effects, ReadEffect, StretchEffect, StretchNews, StretchOrder};
 use bytes::Bytes;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
@@ -20,6 +20,7 @@ use ringkeeper_zab::{CommittedLog, Learners, Plan, SyncKind};
 
 use crate::replica::core::Core;
 use crate::replica::member::election::stalls::STALL_MS;
+use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Master;
 use crate::replica::recovery::put_committed;
@@ -139,11 +140,12 @@ impl LearnerSync {
         &mut self,
         link: LinkId,
         learner_last: Zxid,
-        settings: &CatchUp,
+        ensemble: &Ensemble,
         is_disk_stalled: bool,
         master: &mut Master<'_>,
         cx: &mut Context<'_>,
     ) -> Option<Zxid> {
+        let settings = &ensemble.settings.catch_up;
         // A snapshot would make a ringkeeper learner disconnect its clients.
         let avoids_snapshot = master.learners().is_stamped(link) && !settings.force_snapshot;
         // The learner's log may end with proposals that a later epoch has dropped. A ringkeeper learner gets TRUNC to
@@ -156,14 +158,16 @@ impl LearnerSync {
             truncate_to = Some(zxid);
         }
         let last_in_common = truncate_to.unwrap_or(learner_last);
+        let data = master.learners().is_stamped(link).then(|| ensemble.commits.epoch_ends_line(master, cx).into());
+        let with_ends = |kind, zxid| Packet { data: data.clone(), ..Packet::bare(kind, zxid) };
         let first_packet = |diff_zxid| match truncate_to {
-            Some(zxid) => Packet::bare(PacketKind::Trunc, zxid),
-            None => Packet::bare(PacketKind::Diff, diff_zxid),
+            Some(zxid) => with_ends(PacketKind::Trunc, zxid),
+            None => with_ends(PacketKind::Diff, diff_zxid),
         };
         match self.committed_log.plan(last_in_common, settings.force_snapshot) {
             Plan::Diff { zxid, after } => self.send_from_memory(link, first_packet(zxid), after, master.learners(), cx),
             Plan::Trunc { to } => {
-                self.send_from_memory(link, Packet::bare(PacketKind::Trunc, to), to, master.learners(), cx)
+                self.send_from_memory(link, with_ends(PacketKind::Trunc, to), to, master.learners(), cx)
             }
             Plan::Snap => send_snapshot(link, master, cx),
             // The transactions in memory do not reach back far enough. Try the journal, unless the disk is stalled.

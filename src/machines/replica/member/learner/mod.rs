@@ -45,14 +45,17 @@ use super::writers;
 use crate::replica::EpochFile;
 
 impl FollowHandler<'_> {
-    fn on_diff(&mut self, cx: &mut Context<'_>) {
+    fn on_diff(&mut self, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        self.check_before_logging(text, cx)?;
         tracing::info!(mode = "Diff", after = %cx.core.zxids.proposed, "synchronizing");
         self.following.continue_from(cx.core.zxids.proposed);
         self.following.on_committed_by_leader(cx.core.zxids.proposed);
+        Ok(())
     }
 
-    fn on_trunc_packet(&mut self, to: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    fn on_trunc_packet(&mut self, to: Zxid, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
         self.check_truncation(to, cx)?;
+        self.check_before_logging(text, cx)?;
         self.following.on_committed_by_leader(to);
         self.on_truncate(to, cx);
         Ok(())
@@ -126,8 +129,8 @@ impl Member {
 
             // Discovery and synchronization.
             LearnerEffect::Promise { epoch } => self.data.epochs.write(EpochFile::Accepted, Epoch(epoch), cx.out),
-            LearnerEffect::Diff => handler.on_diff(cx),
-            LearnerEffect::Truncate { to } => handler.on_trunc_packet(to, cx)?,
+            LearnerEffect::Diff { text } => handler.on_diff(&text, cx)?,
+            LearnerEffect::Truncate { to, text } => handler.on_trunc_packet(to, &text, cx)?,
             // During a rejoin, the same leader repeats proposals that this follower has logged already.
             LearnerEffect::Proposal { zxid, record } if handler.following.rejoin.is_some() => {
                 handler.on_repeated_proposal(zxid, record, cx)
