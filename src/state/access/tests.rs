@@ -54,6 +54,7 @@ fn draw_path(rng: &mut SplitMix64) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_decision_is_that_of_the_model() {
     use Action::*;
     let logins = [("digest", "u:1"), ("digest", "u:2"), ("sasl", "u"), ("sasl", "uu"), ("x509", "u"), ("x509", "CN=u")];

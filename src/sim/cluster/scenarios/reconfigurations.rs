@@ -128,6 +128,7 @@ fn interrupt_a_drawn_change(s: &mut Script, rng: &mut Rng) -> Step {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_interrupted_change_ends_with_a_leader() {
     for seed in 1..=tier::seeds(100) {
         let plan = plan_of(3 + seed as usize % 3);

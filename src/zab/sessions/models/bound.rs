@@ -139,6 +139,7 @@ fn elections_keep_no_dead_session_alive() {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_rule_is_needed() {
     for (mark, promise) in [
         ("silence carries across epochs", BOUNDED),

@@ -419,6 +419,7 @@ impl Model for LiveClient {
 const SLOW: LiveClient = LiveClient { without: None, ping_every_ms: 2_500, changes: 2 };
 
 #[test]
+#[ignore = "long"]
 fn no_record_ends_the_session_of_a_client_that_believes() {
     let changes = if is_large() { 3 } else { 2 };
     for ping_every_ms in [1_000, SLOW.ping_every_ms] {

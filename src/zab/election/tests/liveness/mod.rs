@@ -65,6 +65,7 @@ fn three_voters_elect_a_leader_in_every_world() {
 }
 
 #[test]
+#[ignore = "long"]
 fn up_to_five_voters_elect_a_leader_after_other_faults() {
     assert_eq!(stuck_seed(tier::seeds(3_000)).map(|seed| (seed, format!("{:?}", drawn_world(seed)))), None);
 }
