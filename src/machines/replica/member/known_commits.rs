@@ -239,15 +239,20 @@ impl FollowHandler<'_> {
         Err(self.refuse_leader(epoch.begin(), cx))
     }
 
-    /// Checks the zxid of a TRUNC, before anything is truncated.
-    pub(super) fn check_truncation(&mut self, to: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    /// Checks the zxid and the text of a TRUNC, before anything is truncated.
+    pub(super) fn check_truncation(&mut self, to: Zxid, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
         if self.ensemble.commits.is_released() && mark("a released member does not truncate") {
             // A truncation would change the files in place. Only a snapshot leaves them whole.
             self.ensemble.connector.ask_for_snapshot();
             self.ensemble.voting.reappoint_leader();
             return Err(RoleExit::dropping_clients("this server requests a snapshot, to set its own files aside"));
         }
-        self.check_leaders_zxid(to, cx)
+        self.check_leaders_zxid(to, cx)?;
+        // A TRUNC below the known commit has been judged by its zxid.
+        match to >= self.ensemble.commits.through {
+            true => self.check_diff(text, cx),
+            false => Ok(()),
+        }
     }
 
     /// Checks the zxid at which the leader's data is to take over, by TRUNC or SNAP. A restore and `recover` pass,
@@ -311,9 +316,9 @@ impl FollowHandler<'_> {
         Ok(true)
     }
 
-    /// Checks the text of DIFF or TRUNC. Otherwise the leader's transactions could be logged on top of the missing
-    /// writes, and hide them from the operator.
-    pub(super) fn check_before_logging(&mut self, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    /// Checks the text of a DIFF. Otherwise its transactions could be logged on top of the missing writes, and hide them
+    /// from the operator.
+    pub(super) fn check_diff(&mut self, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
         match mark("a member checks the ends of the epochs before it logs a DIFF") {
             true => self.check_epoch_ends(&String::from_utf8_lossy(text), cx),
             false => Ok(()),

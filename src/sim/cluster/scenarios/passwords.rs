@@ -57,9 +57,9 @@ fn a_local_session_is_upgraded_as_the_secret_comes_into_force() {
         s.connect_to(follower)?;
         s.stop(old);
         s.members[old].epochs.is_old_release = false;
-        s.block_one_way(leader, follower);
         s.boot(old)?;
         s.until("the secret is in force", |s| s.members[leader].epochs.secret.is_in_force())?;
+        s.block_one_way(leader, follower);
         let acl = Some(open_acl().to_vec());
         s.send_request(Op::Create { code: 1, path: "/owned".into(), data: None, acl, flags: 1, ttl: 0 });
         s.wait_ms(50)?;

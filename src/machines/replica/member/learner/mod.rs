@@ -46,7 +46,7 @@ use crate::replica::EpochFile;
 
 impl FollowHandler<'_> {
     fn on_diff(&mut self, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
-        self.check_before_logging(text, cx)?;
+        self.check_diff(text, cx)?;
         tracing::info!(mode = "Diff", after = %cx.core.zxids.proposed, "synchronizing");
         self.following.continue_from(cx.core.zxids.proposed);
         self.following.on_committed_by_leader(cx.core.zxids.proposed);
@@ -54,8 +54,7 @@ impl FollowHandler<'_> {
     }
 
     fn on_trunc_packet(&mut self, to: Zxid, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
-        self.check_truncation(to, cx)?;
-        self.check_before_logging(text, cx)?;
+        self.check_truncation(to, text, cx)?;
         self.following.on_committed_by_leader(to);
         self.on_truncate(to, cx);
         Ok(())
