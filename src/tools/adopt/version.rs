@@ -71,10 +71,10 @@ impl Version {
 
     /// Whether Apache verifies members' host names, while ringkeeper would not without [`HOST_VERIFICATION_KEY`].
     pub(super) fn needs_host_verification(self, config: &Config) -> bool {
-        // Apache does not verify host names in FIPS mode, the default from 3.9 on. If `fips-mode` is set, it can be
-        // taken as true here, because `fips-mode=false` turns on ringkeeper's verification as well.
+        // Before 3.9.6, Apache does not verify host names in FIPS mode, the default from 3.9 on. If `fips-mode` is
+        // set, it can be taken as true, because `fips-mode=false` turns on ringkeeper's verification as well.
         let has_fips_mode = self >= Version(3, 9, 0) || is_set(config, "fips-mode") && !self.ignores("fips-mode");
-        lacks_host_verification(config) && !has_fips_mode
+        lacks_host_verification(config) && (!has_fips_mode || self >= Version(3, 9, 6))
     }
 }
 
@@ -161,11 +161,11 @@ mod tests {
 
     #[test]
     fn the_host_check_is_added_only_where_apache_has_it() {
-        let versions = [Version(3, 8, 1), Version(3, 8, 2), Version(3, 9, 0)];
+        let versions = [Version(3, 8, 1), Version(3, 8, 2), Version(3, 9, 0), Version(3, 9, 6)];
         let needs = |settings| versions.map(|it| it.needs_host_verification(&member(settings)));
-        assert_eq!(needs(""), [true, true, false]);
-        assert_eq!(needs("fips-mode=true"), [true, false, false]);
-        assert_eq!(needs("ssl.quorum.hostnameVerification=false"), [false; 3]);
+        assert_eq!(needs(""), [true, true, false, true]);
+        assert_eq!(needs("fips-mode=true"), [true, false, false, true]);
+        assert_eq!(needs("ssl.quorum.hostnameVerification=false"), [false; 4]);
     }
 
     #[test]
