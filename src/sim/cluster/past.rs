@@ -288,9 +288,10 @@ impl<M: Machine> Cluster<M> {
             // A gap without a file is a range that the member has never had.
             Error::Damaged(gap) if gap.file.is_none() => true,
             Error::Damaged(_) | Error::NoSnapshot(_) => may_be_damaged,
+            // A purged snapshot that a power failure has brought back may lack the segments after it.
             Error::Empty => {
-                may_be_damaged
-                    || !this.disk.snapshot_headers().any(|it| it.floor == reach.floor && it.zxid <= reach.through)
+                let mut kept = this.disk.snapshot_headers().filter(|it| this.disk.is_kept(it.zxid));
+                may_be_damaged || !kept.any(|it| it.floor == reach.floor && it.zxid <= reach.through)
             }
             _ => false,
         };
