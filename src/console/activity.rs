@@ -181,6 +181,7 @@ fn render(user: &User, hot: &Value, slow: &[Slow], filter: &str) -> Value {
     json!({
         "changes": changes.collect::<Value>(),
         "changes_per_second": activity.per_second(activity.collections.iter().map(|it| it.change_count as f64).sum()),
+        "sampled_seconds": activity.collections.iter().map(|it| it.seconds).sum::<f64>(),
         "is_sample": activity.collections.iter().any(|collection| collection.has_unsampled_changes),
         "hot": hot["hot"],
         "missing": hot["missing"],

@@ -11,6 +11,7 @@ const ASSETS: &[(&str, &str)] = assets![
     "api.js",
     "app.js",
     "base.css",
+    "drafts.js",
     "format.js",
     "index.html",
     "logo.svg",

@@ -16,10 +16,11 @@ use ringkeeper_wire::codec::{Writer, reply};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::acl_review::lost_permissions;
 use super::session::{conflict, write};
 use super::user::{User, check_path};
 use super::znodes::{PathQuery, subtree_bytes};
-use super::{Answer, Console, bad_request, forbidden};
+use super::{Answer, Console, bad_request, compute, forbidden, undo};
 use ringkeeper_http::Failure;
 
 /// A user of a console in write mode. In read mode a request is refused before its body is read.
@@ -91,6 +92,9 @@ pub(super) struct SetAcl {
     #[serde(flatten)]
     expected: ExpectedVersion,
     acl: Vec<AclEntry>,
+    /// Changes nothing, and answers with the permissions that the user would lose.
+    #[serde(default)]
+    is_preview: bool,
 }
 
 #[derive(Deserialize)]
@@ -100,9 +104,17 @@ struct AclEntry {
     perms: i32,
 }
 
-pub(super) async fn set_acl(editor: Editor, Json(SetAcl { expected, acl }): Json<SetAcl>) -> Answer {
+pub(super) async fn set_acl(editor: Editor, Json(SetAcl { expected, acl, is_preview }): Json<SetAcl>) -> Answer {
     let list: Vec<Acl> = acl.iter().map(|it| Acl { perms: it.perms, id: Id::new(&it.scheme, &it.id) }).collect();
     expected.check(&editor.0).await?;
+    let (user, present) = (editor.0.clone(), editor.0.read_without_recording(&expected.path).await?.acl);
+    let review = compute(move || {
+        lost_permissions(&list, &present, &user.ids, &user.console.control.auth).map(|lost| (list, lost))
+    });
+    let (list, lost) = review.await?;
+    if is_preview {
+        return Ok(Json(json!({ "lost": lost })));
+    }
     let record = |w: &mut Writer<'_>| {
         w.text(&expected.path);
         w.acl(&list);
@@ -133,7 +145,11 @@ pub(super) async fn create(editor: Editor, Json(Create { path, value, access }):
     editor.0.require_create_access(&path).await?;
     let list = match access {
         Access::Parent => editor.0.read(path::parent(&path).unwrap_or("/")).await?.acl.to_vec(),
-        Access::Creator => vec![Acl { perms: Perms::ALL, id: Id::new("auth", "") }],
+        Access::Creator => {
+            let list = vec![Acl { perms: Perms::ALL, id: Id::new("auth", "") }];
+            lost_permissions(&list, &[], &editor.0.ids, &editor.0.console.control.auth)?;
+            list
+        }
         Access::Open => OPEN_ACL.to_vec(),
     };
     let record = |w: &mut Writer<'_>| {
@@ -171,15 +187,26 @@ async fn subtree(user: &User, path: &str) -> Result<Vec<ZnodeInfo>, Failure> {
     Ok(znodes)
 }
 
-/// The zxid of the last creation, deletion or value change in a subtree.
+/// The zxid of the last creation, deletion or value change in a subtree. A change of an ACL leaves no zxid in the
+/// stat, so the number of those changes follows.
 fn last_change(znodes: &[ZnodeInfo]) -> String {
-    znodes.iter().map(|it| it.stat.mzxid.max(it.stat.pzxid)).max().unwrap_or_default().to_string()
+    let zxid = znodes.iter().map(|it| it.stat.mzxid.max(it.stat.pzxid)).max().unwrap_or_default();
+    format!("{zxid}+{}", znodes.iter().map(|it| i64::from(it.stat.aversion)).sum::<i64>())
 }
 
 /// Shows what a deletion would remove.
 pub(super) async fn effect(user: User, Query(PathQuery { path }): Query<PathQuery>) -> Answer {
+    const NAMED_MAX: usize = 100;
     let znodes = subtree(&user, &path).await?;
+    let parent = user.read_without_recording(path::parent(&path).unwrap_or("/")).await.ok();
+    let (znodes, obstacles) = compute(move || {
+        let obstacles = undo::obstacles_after_deletion(&user, &znodes, parent.as_ref());
+        (znodes, obstacles)
+    })
+    .await;
     Ok(Json(json!({
+        "paths": Vec::from_iter(znodes.iter().rev().take(NAMED_MAX).map(|it| it.znode.path())),
+        "obstacles_to_undo": obstacles,
         "descendants": znodes.len() - 1,
         "ephemerals": znodes.iter().filter(|it| matches!(it.kind, ZnodeKind::Ephemeral(_))).count(),
         "bytes": znodes.last().map(subtree_bytes),

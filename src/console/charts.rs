@@ -15,7 +15,7 @@ use ringkeeper_state::mail::{Latencies, ReplicaReport, Report, RequestKind, STAG
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::timeline::Event;
+use super::timeline::Run;
 use super::user::User;
 use super::{Answer, Console, compute, locked};
 use ringkeeper_http::Failure;
@@ -185,17 +185,12 @@ fn were_cleared(before: &Report, now: &Report) -> bool {
     received(now) < received(before) || answered(now) < answered(before)
 }
 
-/// The console's periodic task: frees stale caches, updates the timeline of member events, and takes a sample.
+/// The console's periodic task: frees stale caches, and takes a sample.
 pub(super) async fn sample(console: Arc<Console>) {
     let (samples, mut last) = (&console.state.samples, None);
     for step in 0_u64.. {
         tokio::time::sleep(STEP).await;
         console.state.sweep();
-        if console.control.config.ensemble.is_some()
-            && let Ok(report) = console.control.machines.survey(SurveyKind::Host).await
-        {
-            locked(&console.state.timeline).observe(&report.replica);
-        }
         if (samples.was_asked.swap(false, Relaxed) || step.is_multiple_of(IDLE_STEPS))
             && let Ok(report) = console.control.machines.survey(SurveyKind::Metrics).await
             && let Some(before) = last.replace(report.clone())
@@ -262,9 +257,9 @@ pub(super) struct Pulse {
     /// The last zxid. It is sent here because `srvr` omits it while the member has no leader.
     pub zxid: Option<String>,
     pub uptime_ms: Option<u64>,
-    /// The events of the ensemble's timeline that this member has observed.
+    /// The timeline's records, if they were asked for. The first run is the member's own.
     #[serde(default)]
-    pub events: Vec<Event>,
+    pub runs: Vec<Run>,
     #[serde(default)]
     pub executors: Vec<Executor>,
 }
@@ -301,14 +296,24 @@ impl Pulse {
             client_port: ports.client_addr.or(ports.secure.addr).map_or(0, |address| address.port()),
             zxid: Some(replica.last_zxid.to_string()),
             uptime_ms: Some(replica.uptime_ms),
-            // Leave out the events that were only discovered by polling, whose times are unreliable.
-            events: locked(&console.state.timeline).events.iter().filter(|it| it.is_exact).cloned().collect(),
+            runs: Vec::new(),
             executors: console.control.machines.loads().into_iter().map(Executor::from).collect(),
         }
     }
 }
 
-pub(super) async fn pulse(user: User) -> Answer {
-    let report = user.console.control.machines.survey(SurveyKind::Host).await?;
-    user.console.answer_with_member_id(Pulse::of(&user.console, &report.replica))
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct PulseQuery {
+    runs: bool,
+    /// The caller has new records for the timeline.
+    has_news: bool,
+}
+
+pub(super) async fn pulse(user: User, Query(query): Query<PulseQuery>) -> Answer {
+    let (console, timeline) = (&user.console, &user.console.state.timeline);
+    let report = console.control.machines.survey(SurveyKind::Host).await?;
+    timeline.is_behind.fetch_or(query.has_news, Relaxed);
+    let runs = if query.runs { timeline.runs(&report.replica) } else { Vec::new() };
+    console.answer_with_member_id(Pulse { runs, ..Pulse::of(console, &report.replica) })
 }

@@ -10,8 +10,9 @@ use std::sync::{Arc, Mutex};
 use axum::Json;
 use ringkeeper_client::Options;
 use ringkeeper_machines::admin::{self, Word};
+use ringkeeper_remote::findings::{self, Finding, Subject, Told};
 use ringkeeper_remote::roll::{self, Roll};
-use ringkeeper_remote::undialable::Undialable;
+use ringkeeper_remote::stopping::Obstacles;
 use ringkeeper_state::mail::{ElectionKind, ElectionReport, Report, SurveyKind};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::View;
@@ -19,16 +20,21 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::charts::{Executor, Pulse, clock};
+use super::timeline::{self, Since, Story};
 use super::user::User;
 use super::{Answer, Console, aside, locked};
 use ringkeeper_http::{Failure, readiness};
 
+#[derive(Default)]
 pub(super) struct Ensemble {
     /// This server's own statistics. `replica.member` is `None` on a standalone server.
     pub report: Arc<Report>,
     pub members: Vec<Row>,
     /// The largest clock offset from another member, as a lower bound. `None` if no member has reported its time.
     pub clock_offset_ms: Option<i64>,
+    /// What `ringkeeper status` finds in the same answers.
+    pub findings: Vec<(Subject, Finding)>,
+    pub story: Story,
 }
 
 /// The state of one member, as shown on the page.
@@ -45,6 +51,11 @@ pub(super) struct Row {
     pub trouble: Option<String>,
     /// Why it must not be stopped now.
     pub must_stay: Option<String>,
+    /// Without it, too few voters are in sync for a quorum.
+    pub is_critical: bool,
+    /// Its configuration on disk has an error.
+    would_not_start: bool,
+    down_since: Option<Since>,
     pub is_voter: bool,
     /// Its `server.N` line.
     line: Option<String>,
@@ -106,34 +117,35 @@ async fn ask(console: &Console) -> Result<Ensemble, Failure> {
         let ports = &console.control.config.client;
         let host = ports.client_addr.or(ports.secure.addr).map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.ip());
         let address = PeerAddress { host: host.to_string(), port: own.client_port };
-        let row = Row::of(ServerId(1), Some(&address), &admin::render(Word::Srvr, &report), Some(&own));
-        let members = vec![Row { is_voter: true, must_stay: Some("it is the only server".to_owned()), ..row }];
-        return Ok(Ensemble { report, members, clock_offset_ms: None });
+        let srvr = admin::render(Word::Srvr, &report);
+        let members = vec![Row {
+            is_voter: true,
+            must_stay: Some("it is the only server".to_owned()),
+            would_not_start: report.replica.host.would_not_start,
+            ..Row::of(ServerId(1), Some(&address), &srvr, Some(&own))
+        }];
+        let told = Told { server: address.to_string(), srvr: &srvr, has_health_page: true, ..Told::default() };
+        return Ok(Ensemble { members, findings: findings::of_members(None, &[told]), report, ..Ensemble::default() });
     };
     let (peer_options, view) = (console.peer_options().await?, View::parse(&member.view).unwrap_or_default());
-    let answers = console.ask_others::<Pulse>("pulse", peer_options.admin.clone(), None).await?;
-    let mut pulses: BTreeMap<_, _> = answers.into_iter().filter_map(|(id, pulse)| Some((id, pulse.ok()?))).collect();
+    let mut pulses = timeline::exchange(console, false).await?;
     let after = clock();
     // The other member read its clock at some time between `own.clock` and `after`. If these are 100 and 130, a reading
     // of 120 proves no offset, and a reading of 150 proves an offset of at least 20 ms.
     let min_clock_offset = |it: &Pulse| own.clock.saturating_sub(it.clock).max(it.clock.saturating_sub(after)).max(0);
     let clock_offset_ms = pulses.values().map(min_clock_offset).max();
-    let (port, consoles) = (own.client_port, console.admin_ports().await?);
+    let (me, port, consoles) = (member.me, own.client_port, console.admin_ports().await?);
     let consoles: BTreeMap<_, _> = consoles.into_iter().filter(|(id, _)| pulses.contains_key(id)).collect();
-    let events: Vec<_> = pulses.values_mut().flat_map(|it| std::mem::take(&mut it.events)).collect();
-    pulses.insert(member.me, own);
-    let members = aside(move || poll_members(view, &pulses, &consoles, port, &peer_options.client)).await;
-    let mut timeline = locked(&console.state.timeline);
-    timeline.merge(events);
-    // Record in the page's timeline which members are up or down. A leader skips the voters, because it already records
-    // them from its quorum connections. A member that answers but does not serve keeps its last state.
-    for row in members.iter().filter(|it| !it.is_voter || member.leading.is_none()) {
-        if row.serves || row.is_down {
-            // `false`: the time is not exact, because the change may have happened long before this poll.
-            timeline.record_state(clock(), row.id.clone(), row.serves, false);
-        }
+    // The exchange may have waited for a silent member, so this member's own records are read again.
+    let newest = console.control.machines.survey(SurveyKind::Host).await?;
+    let story = console.state.timeline.story(&newest.replica, &view, &pulses);
+    pulses.insert(me, own);
+    let (mut members, findings) =
+        aside(move || poll_members(me, view, &pulses, &consoles, port, &peer_options.client)).await;
+    for row in members.iter_mut().filter(|it| it.is_down) {
+        row.down_since = story.down.iter().find(|(id, _)| id.to_string() == row.id).map(|(_, since)| *since);
     }
-    Ok(Ensemble { report, members, clock_offset_ms })
+    Ok(Ensemble { report, members, clock_offset_ms, findings, story })
 }
 
 /// The client address of each member. If neither a member's `server.N` line nor its pulse gives the port, this server's
@@ -153,12 +165,13 @@ fn client_ports(
 
 /// Sends `srvr` to every member, and builds the rows. Blocks until all have answered or timed out.
 fn poll_members(
+    me: ServerId,
     view: View,
     pulses: &BTreeMap<ServerId, Pulse>,
     consoles: &BTreeMap<ServerId, PeerAddress>,
     default_port: u16,
     options: &Options,
-) -> Vec<Row> {
+) -> (Vec<Row>, Vec<(Subject, Finding)>) {
     let addresses = client_ports(&view, pulses, default_port, options.tls.is_some());
     let (ids, srvr_replies) = (Vec::from_iter(view.members.keys().copied()), Mutex::new(BTreeMap::new()));
     let roll = Roll::call(view, &ids, |id| {
@@ -179,21 +192,23 @@ fn poll_members(
             (zxid.epoch() == leader_zxid.epoch()).then(|| leader_zxid.0 - zxid.0)
         }
     };
-    // Stopping a member can force the others to reconnect. That is unsafe even with enough voters up, if any member
-    // reports a certificate problem, or if the leader cannot open new connections to a voter (`Undialable`).
-    let problem =
-        locked(&srvr_replies).values().find_map(|it| roll::certificate_problems(it).next()).map(str::to_owned);
-    let undialable = Undialable::of(&roll, locked(&srvr_replies).values());
+    let srvr_replies: BTreeMap<ServerId, String> = std::mem::take(&mut locked(&srvr_replies));
+    let answers = || srvr_replies.iter().map(|(id, srvr)| (*id, srvr.as_str()));
+    let obstacles = Obstacles::of(&roll, answers());
     let row = |id| Row {
         trouble: (!roll.is_in_step(id)).then(|| roll.state(id)),
-        must_stay: roll.may_stop(&[id], problem.as_deref()).and(undialable.may_stop(&roll, &[id])).err(),
+        must_stay: obstacles.may_stop(&roll, &[id]).err(),
+        is_critical: roll.has_quorum(&roll.view, &[id]).is_err(),
+        would_not_start: obstacles.unstartable.contains(&id),
         behind: behind(id),
         is_voter: roll.view.is_voter(id),
         line: roll.view.members.get(&id).map(|it| it.to_text()),
         console: consoles.get(&id).map(PeerAddress::to_string),
-        ..Row::of(id, addresses.get(&id), locked(&srvr_replies).get(&id).map_or("", String::as_str), pulses.get(&id))
+        ..Row::of(id, addresses.get(&id), srvr_replies.get(&id).map_or("", String::as_str), pulses.get(&id))
     };
-    ids.into_iter().map(row).collect()
+    let told =
+        |(id, srvr)| Told { server: ServerId::to_string(&id), srvr, has_health_page: id == me, ..Told::default() };
+    (ids.into_iter().map(row).collect(), findings::of_members(Some(&roll), &Vec::from_iter(answers().map(told))))
 }
 
 fn election(it: &ElectionReport) -> Value {
@@ -215,7 +230,7 @@ pub(super) async fn show(user: User) -> Answer {
         "has_access_rules": has_access_rules,
         "is_ready": is_ready, "readiness": reason,
         "is_in_quorum": replica.member.as_ref().is_none_or(|it| it.is_in_quorum()),
-        "events": Vec::from_iter(locked(&user.console.state.timeline).events.iter().rev()),
+        "timeline": ensemble.story, "clock_offset_ms": ensemble.clock_offset_ms,
         "is_standalone": replica.member.is_none(),
         "epoch": replica.last_zxid.epoch(),
         "members": ensemble.members,

@@ -7,18 +7,20 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use axum::Json;
+use axum::extract::Query;
+use ringkeeper_config::NoticeLevel;
 use ringkeeper_config::ensemble::size_warning;
-use ringkeeper_config::{Config, EffectiveSetting, NoticeLevel, Role};
 use ringkeeper_machines::admin::logins;
 use ringkeeper_machines::replica::Stance;
 use ringkeeper_machines::shard::OversizedRequest;
+use ringkeeper_remote::findings::{self as shared, Subject};
 use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{ElectionKind, Report, SurveyKind};
 use ringkeeper_state::tree::Quantity;
 use ringkeeper_wire::phrases::SET_ASIDE_ADVICE;
 use rustix::fs::Access;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::charts::{HOUR_MS, Point, lost_lines, refused, total};
@@ -45,6 +47,14 @@ struct Finding {
     /// The manual's page about this finding. Callers identify a finding by its topic, which is stable, not by its
     /// title.
     topic: &'static str,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    finding: Finding,
+    /// `ringkeeper status` skips these, because it takes a roll call of its own.
+    is_from_roll_call: bool,
 }
 
 /// The inputs of the checks.
@@ -127,8 +137,7 @@ fn ready(observed: &Observations<'_>) -> CheckResult {
 fn quorum(observed: &Observations<'_>) -> CheckResult {
     let members = &observed.ensemble.members;
     let is_known = members.len() > 1 && members.iter().all(|it| it.address.is_some());
-    // `must_stay` is set for a member that cannot be stopped safely.
-    let is_at_risk = members.iter().any(|it| it.must_stay.is_some());
+    let is_at_risk = members.iter().any(|it| it.is_critical);
     let detail =
         if is_at_risk { "one more failure can stop all writes" } else { "writes go on if any one voter fails" };
     (is_known && members.iter().any(|it| it.role == "leader")).then(|| (is_at_risk, detail.to_owned()))
@@ -311,12 +320,7 @@ fn lost_log_lines(observed: &Observations<'_>) -> impl Iterator<Item = Finding> 
     )
 }
 
-async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
-    // In report mode, only `require` records what the access rules would refuse, so it is called in addition to
-    // `require_administrator`. The record warns the operator that enforcing the rules would lock out a health monitor.
-    for action in [Action::Read, Action::SetAcl] {
-        user.require(action, "/").await?;
-    }
+async fn all_findings(user: &User) -> Result<Vec<Listed>, Failure> {
     user.require_administrator().await?;
     let (console, control) = (&user.console, &user.console.control);
     let ensemble = ensemble::current(console).await?;
@@ -348,9 +352,43 @@ async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
         advice: String::new(),
         topic: "configuration",
     };
-    findings.extend(configuration_warnings(&control.config, &ensemble).map(warning));
+    let voter_count = ensemble.members.iter().filter(|it| it.is_voter).count();
+    let about_size = control.config.ensemble.as_ref().and(size_warning(voter_count)).map(str::to_owned);
+    findings.extend(console.effective.notices(NoticeLevel::Warning).into_iter().chain(about_size).map(warning));
     findings.extend(guessable_passwords(&obstacles));
-    Ok(findings)
+    // This member's own checks have reported its certificates and logins already.
+    let me = console.member();
+    let is_repeated = |(subject, it): &&(Subject, shared::Finding)| match subject {
+        Subject::CertificateTrust => report.replica.host.certificate_problems.contains(&it.what),
+        Subject::Logins => it.servers.iter().all(|it| me.as_ref().is_none_or(|me| me == it)),
+        _ => false,
+    };
+    let from_roll_call =
+        Vec::from_iter(ensemble.findings.iter().filter(|it| !is_repeated(it)).filter_map(of_roll_call));
+    // A check that passes here does not pass for the ensemble if another member fails it.
+    findings.retain(|own| own.level != Level::Good || from_roll_call.iter().all(|it| it.title != own.title));
+    let mark = |is_from_roll_call| move |finding| Listed { finding, is_from_roll_call };
+    Ok(findings.into_iter().map(mark(false)).chain(from_roll_call.into_iter().map(mark(true))).collect())
+}
+
+/// `None` for a note.
+fn of_roll_call((subject, it): &(Subject, shared::Finding)) -> Option<Finding> {
+    let level = match it.level {
+        shared::Level::Problem => Level::Bad,
+        shared::Level::Warning => Level::Warning,
+        shared::Level::Note => return None,
+    };
+    let (title, topic) = match subject {
+        Subject::BlockedPorts => ("Blocked ports", "network"),
+        Subject::CertificateTrust => ("Certificate trust", "RingkeeperCertificateRejected"),
+        Subject::HostNames => ("Host names", "tls"),
+        Subject::Logins => ("Logins", "RingkeeperLoginsFail"),
+        Subject::AccessRules => ("Access rules", "access"),
+        Subject::Refusals => ("Refused requests", "access"),
+        Subject::FilesOnDisk => ("Files of another member", "RingkeeperConfigurationNotInForce"),
+        Subject::SetAside => ("Old data is set aside", "RK2008"),
+    };
+    Some(Finding { level, title, detail: it.sentence(), advice: it.next.clone(), topic })
 }
 
 /// Names the members for whose sake session passwords are Apache's.
@@ -489,36 +527,36 @@ fn znode_limits(user: &User, found: &LimitUsages) -> Vec<Finding> {
     findings
 }
 
-/// The warnings from startup. The number of voters can change at run time, so that warning is evaluated again.
-fn configuration_warnings(config: &Config, ensemble: &Ensemble) -> impl Iterator<Item = String> {
-    let (at_start, now) = config.ensemble.as_ref().map_or((None, None), |listed| {
-        let at_start = listed.members.values().filter(|it| it.role != Role::Observer).count();
-        (size_warning(at_start), size_warning(ensemble.members.iter().filter(|it| it.is_voter).count()))
-    });
-    let still_valid =
-        config.warnings.iter().filter(move |it| it.level == NoticeLevel::Warning && Some(&*it.text) != at_start);
-    still_valid.map(ToString::to_string).chain(now.map(str::to_owned))
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Wanted {
+    settings: bool,
 }
 
-fn notices(user: &User, level: NoticeLevel) -> impl Iterator<Item = String> {
-    user.console.control.config.warnings.iter().filter(move |it| it.level == level).map(ToString::to_string)
-}
-
-pub(super) async fn show_findings(user: User) -> Answer {
-    Ok(Json(json!({ "findings": all_findings(&user).await? })))
+/// For the console's own pages, which ask without the user's doing. So a refusal is not recorded.
+pub(super) async fn show_findings(user: User, Query(wanted): Query<Wanted>) -> Answer {
+    if wanted.settings { everything(user).await } else { Ok(Json(json!({ "findings": all_findings(&user).await? }))) }
 }
 
 pub(super) async fn show(user: User) -> Answer {
+    // In report mode, only `require` records what the access rules would refuse, so it is called in addition to
+    // `require_administrator`. The record warns the operator that enforcing the rules would lock out a health monitor.
+    for action in [Action::Read, Action::SetAcl] {
+        user.require(action, "/").await?;
+    }
+    everything(user).await
+}
+
+async fn everything(user: User) -> Answer {
     let findings = all_findings(&user).await?;
-    let setting = |it: &EffectiveSetting| json!({ "key": it.key, "value": it.served_value(), "origin": it.place.as_ref().map(ToString::to_string), "doc": it.doc });
     let survey = async { Ok(user.console.control.machines.survey(SurveyKind::Metrics).await?) };
     let report = user.console.state.report.get((), survey).await?;
     let round_trips = report.replica.member.iter().flat_map(|member| &member.round_trips_us);
     Ok(Json(json!({
         "findings": findings,
         "round_trips_ms": round_trips.map(|(id, micros)| (id.to_string(), *micros as f64 / 1e3)).collect::<Value>(),
-        "settings": locked(&user.console.effective).iter().map(setting).collect::<Value>(),
-        "notes": notices(&user, NoticeLevel::Info).collect::<Value>(),
+        "settings": user.console.effective.to_json(),
+        "notes": user.console.effective.notices(NoticeLevel::Info),
     })))
 }
 
@@ -553,7 +591,7 @@ mod tests {
                 ("tree_writes_refused", refused),
             ];
             Arc::make_mut(&mut report.replica.host).gauges.extend(gauges);
-            let ensemble = Ensemble { report: Arc::new(report), members: Vec::new(), clock_offset_ms: None };
+            let ensemble = Ensemble { report: Arc::new(report), ..Ensemble::default() };
             let found = findings(&Observations {
                 report: &ensemble.report,
                 ensemble: &ensemble,
@@ -580,7 +618,8 @@ mod tests {
             Arc::make_mut(&mut report.replica.host)
                 .gauges
                 .extend([("tree_memory", 94 - days), ("tree_memory_limit", 100)]);
-            let ensemble = Ensemble { report: Arc::new(report), members: Vec::new(), clock_offset_ms: Some(apart_ms) };
+            let ensemble =
+                Ensemble { report: Arc::new(report), clock_offset_ms: Some(apart_ms), ..Ensemble::default() };
             let found = findings(&Observations {
                 report: &ensemble.report,
                 ensemble: &ensemble,

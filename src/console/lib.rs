@@ -12,11 +12,11 @@
 //!   gate.rs      address and origin checks      cache.rs    results shared by all browsers
 //!   user.rs      logins and ACL checks          slices.rs   long scans in short calls into a shard
 //!   assets.rs    the static files               members.rs  requests to the other members
-//!   changes.rs   writes                         session.rs  the temporary session of a write
+//!   changes.rs   writes; acl_review.rs warns    session.rs  the temporary session of a write
 //!   query.rs     threads and memory limits for history queries; purge_throttle.rs slows listings for a purge
 //!
 //!   what the pages show: ensemble, timeline, znodes, search, watchers, locks, clients, holdings, activity, hot_paths,
-//!   path_load, charts, past (the history of the znodes), health, refusals, manual
+//!   path_load, charts, past (the history of the znodes), health, settings, refusals, manual
 //!   what their buttons do, besides writes: undo, end_session
 //! ```
 //!
@@ -24,6 +24,7 @@
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+mod acl_review;
 mod activity;
 mod assets;
 mod cache;
@@ -46,6 +47,7 @@ mod query;
 mod refusals;
 mod search;
 mod session;
+mod settings;
 mod slices;
 mod timeline;
 mod undo;
@@ -59,16 +61,14 @@ use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
 use axum::{Router, middleware};
 use cache::Cache;
-pub use manual::offer_manual;
-use ringkeeper_config::{ConsoleMode, EffectiveSetting};
+pub use manual::{Manual, offer_manual};
+use ringkeeper_config::ConsoleMode;
 use ringkeeper_state::mail::Report;
 use ringkeeper_wire::base::{SessionId, Zxid, limits};
 use serde_json::Value;
+pub use settings::Effective;
 
 use ringkeeper_http::{Answer, Control, aside, bad_request, compute, forbidden, locked};
-
-/// The settings in effect. SIGHUP changes them.
-pub type Effective = Arc<Mutex<Vec<EffectiveSetting>>>;
 
 struct Console {
     effective: Effective,
@@ -81,7 +81,7 @@ struct Console {
 struct ConsoleState {
     logins: Mutex<user::Logins>,
     samples: charts::MetricSamples,
-    timeline: Mutex<timeline::Timeline>,
+    timeline: timeline::Timeline,
     request_counts: Mutex<clients::RequestCounts>,
     activity: Mutex<activity::Activity>,
     /// Held while a slice is taken, so that there is one at a time.
@@ -138,6 +138,9 @@ pub fn router(control: &Control, effective: Effective) -> Router {
             .with_state(console);
     }
     tokio::spawn(charts::sample(console.clone()));
+    if control.config.ensemble.is_some() {
+        tokio::spawn(timeline::spread(console.clone()));
+    }
     // A value grows by a third in base64.
     let value_limit = DefaultBodyLimit::max(2 * control.config.client.jute_max_buffer_bytes as usize);
     Router::new()

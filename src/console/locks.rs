@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::Query;
-use ringkeeper_machines::admin::recipes::{self, Contender, Kind, Recipe};
+use ringkeeper_machines::admin::recipes::{self, Contender, Kind, Recipe, SemaphorePaths};
 use ringkeeper_state::tree::ZnodeInfo;
 use ringkeeper_wire::base::{SessionId, limits, path};
 use serde::Deserialize;
@@ -49,21 +49,62 @@ async fn scan(console: &Console) -> Result<Locks, Failure> {
         }
         from = next;
         if from.is_none() {
-            return Ok(Some(compute(|| recognise_locks(by_parent)).await));
+            break;
         }
     }
+    let (by_parent, mut candidates) = compute(|| {
+        let leases =
+            |(path, znodes): (&String, &Vec<_>)| Some((path.clone(), recipes::recognise_leases(path, &names(znodes))?));
+        let candidates = Vec::from_iter(by_parent.iter().filter_map(leases));
+        (by_parent, candidates)
+    })
+    .await;
+    let mut semaphores = Vec::new();
+    while !candidates.is_empty() {
+        let mut slice = candidates.split_off(candidates.len().saturating_sub(limits::CONSOLE_SLICE as usize));
+        let with_queue = console.read_shard(0, move |shard| {
+            slice.retain(|(_, it)| shard.tree().get(&it.queue).is_some());
+            slice
+        });
+        semaphores.extend(with_queue.await?);
+    }
+    Ok(Some(compute(|| recognise_locks(by_parent, semaphores)).await))
 }
 
-fn recognise_locks(by_parent: BTreeMap<String, Vec<ZnodeInfo>>) -> Vec<Lock> {
+fn names(znodes: &[ZnodeInfo]) -> Vec<&str> {
+    znodes.iter().map(|it| path::name(it.znode.path())).collect()
+}
+
+/// Joins a semaphore's leases and its queue, in which even the first client waits.
+fn semaphore(path: String, paths: &SemaphorePaths, mut znodes: Vec<ZnodeInfo>, queue: Vec<ZnodeInfo>) -> Lock {
+    znodes.sort_by_key(|it| it.stat.czxid);
+    let waiters = recipes::recognise(&names(&queue)).map(|it| it.contenders).unwrap_or_default();
+    if let Some(first) = waiters.first().map(|it| queue[it.index].stat).filter(|_| paths.leases_early) {
+        znodes.retain(|it| it.stat.ephemeral_owner != first.ephemeral_owner || it.stat.czxid < first.czxid);
+    }
+    let holders = (0..znodes.len()).map(|index| Contender { index, holds: true, is_reader: false });
+    let waiters = waiters.iter().map(|it| Contender { index: znodes.len() + it.index, holds: false, is_reader: false });
+    let recipe = Recipe { library: paths.library, kind: Kind::Semaphore, contenders: holders.chain(waiters).collect() };
+    znodes.extend(queue);
+    Lock { path, recipe, znodes }
+}
+
+fn recognise_locks(
+    mut by_parent: BTreeMap<String, Vec<ZnodeInfo>>,
+    semaphores: Vec<(String, SemaphorePaths)>,
+) -> Vec<Lock> {
     let mut locks = Vec::new();
+    for (path, paths) in semaphores {
+        let [leases, queue] = [&path, &paths.queue].map(|it| by_parent.remove(it).unwrap_or_default());
+        locks.push(semaphore(path, &paths, leases, queue));
+    }
     for (path, znodes) in by_parent {
         // An ephemeral may be an election by itself, such as Kafka's `/controller`.
         locks.extend(znodes.iter().filter_map(|seat| {
             let recipe = recipes::recognise_seat(seat.znode.path())?;
             Some(Lock { path: seat.znode.path().to_owned(), recipe, znodes: vec![seat.clone()] })
         }));
-        let names: Vec<&str> = znodes.iter().map(|it| path::name(it.znode.path())).collect();
-        locks.extend(recipes::recognise(&names).map(|recipe| Lock { path, recipe, znodes }));
+        locks.extend(recipes::recognise(&names(&znodes)).map(|recipe| Lock { path, recipe, znodes }));
     }
     let rank = |it: &Recipe| (it.kind == Kind::Unknown, it.kind == Kind::Party, Reverse(it.contenders.len()));
     locks.sort_by_key(|lock| rank(&lock.recipe));

@@ -6,17 +6,22 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::extract::Query;
 use ringkeeper_state::tree::ZnodeInfo;
+use ringkeeper_sys::gzip;
 use ringkeeper_wire::base::{limits, path};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::user::User;
-use super::znodes::spelling_matches;
+use super::znodes::name_contains;
 use super::{Answer, compute};
 
 /// A request stops scanning after this long, or with `MATCHES_MAX` matches.
 const SCAN_TIME_MAX: Duration = Duration::from_millis(250);
 const MATCHES_MAX: usize = 100;
+
+/// A gzip value is searched if the page would show it unpacked, until a slice of znodes has used up its budget.
+const UNPACKED_BYTES_MAX: usize = 4_000_000;
+const SLICE_UNPACKED_BYTES_MAX: usize = 128 << 20;
 
 const EXCERPT_BYTES: usize = 100;
 const BYTES_BEFORE_MATCH: usize = 30;
@@ -37,6 +42,7 @@ pub(super) async fn search(user: User, Query(Search { path, text, values, from }
     // downwards (`can_discover`).
     user.read(&path).await?;
     let (began, mut next, mut searched, mut found) = (Instant::now(), Some(from), 0, Vec::new());
+    let mut unsearched = 0;
     while let Some(from) = next.filter(|_| found.len() < MATCHES_MAX && began.elapsed() < SCAN_TIME_MAX) {
         let root = path.clone();
         let (infos, next_cursor) =
@@ -49,20 +55,43 @@ pub(super) async fn search(user: User, Query(Search { path, text, values, from }
                     && user.can_discover(it.znode.path(), &it.guards, &root)
                     && user.may_read(it.znode.path(), &it.acl)
             };
-            infos.iter().filter(is_shown).filter_map(|it| matched(it, &text, values)).collect::<Vec<_>>()
+            let mut unpacker = Unpacker { budget: SLICE_UNPACKED_BYTES_MAX, skipped: 0 };
+            let matches = infos.iter().filter(is_shown).filter_map(|it| matched(it, &text, values, &mut unpacker));
+            (Vec::from_iter(matches), unpacker.skipped)
         });
-        found.extend(matches.await);
+        let (matches, skipped) = matches.await;
+        found.extend(matches);
+        unsearched += skipped;
     }
-    Ok(Json(json!({ "found": found, "searched": searched, "next": next })))
+    Ok(Json(json!({ "found": found, "searched": searched, "unsearched": unsearched, "next": next })))
+}
+
+struct Unpacker {
+    budget: usize,
+    /// How many values were too large.
+    skipped: usize,
+}
+
+impl Unpacker {
+    /// `None` if the value is not gzip, is damaged, or is too large.
+    fn unpack(&mut self, value: &[u8]) -> Option<Vec<u8>> {
+        let bytes_max = UNPACKED_BYTES_MAX.min(self.budget);
+        let result = gzip::is_packed(value).then(|| gzip::unpack(value, bytes_max))?;
+        self.skipped += usize::from(matches!(result, Ok(None)));
+        let content = result.ok().flatten();
+        self.budget -= content.as_ref().map_or(bytes_max, Vec::len);
+        content
+    }
 }
 
 /// `text` is in lower case.
-fn matched(info: &ZnodeInfo, text: &str, in_value: bool) -> Option<Value> {
+fn matched(info: &ZnodeInfo, text: &str, in_value: bool, unpacker: &mut Unpacker) -> Option<Value> {
     let (path, data) = (info.znode.path(), info.znode.data().unwrap_or_default());
-    if !in_value && !spelling_matches(path::name(path), |name| name.to_ascii_lowercase().contains(text)) {
+    if !in_value && !name_contains(path::name(path), text) {
         return None;
     }
-    let value = String::from_utf8_lossy(data);
+    let content = unpacker.unpack(data);
+    let value = String::from_utf8_lossy(content.as_deref().unwrap_or(data));
     let at = if in_value { value.to_ascii_lowercase().find(text)? } else { 0 };
     let start = value.floor_char_boundary(at.saturating_sub(BYTES_BEFORE_MATCH));
     Some(json!({ "path": path, "excerpt": value[start..value.floor_char_boundary(start + EXCERPT_BYTES)] }))

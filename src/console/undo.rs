@@ -196,6 +196,28 @@ async fn perform_undo(_: Editor, user: User, Json(confirmed): Json<Order>) -> An
     Ok(Json(json!({ "summary": plan.summary() })))
 }
 
+/// What is known to stand in the way of an undo, if the user deletes `znodes` below `parent` now. One sentence each.
+pub(super) fn obstacles_after_deletion(user: &User, znodes: &[ZnodeInfo], parent: Option<&ZnodeInfo>) -> Vec<String> {
+    let bounds = user.console.control.history_bounds();
+    if !bounds.is_on() {
+        return vec!["The history is off, so this cannot be undone.".to_owned()];
+    }
+    let lasting = || znodes.iter().filter(|it| !matches!(it.kind, ZnodeKind::Ephemeral(_)));
+    let has_hidden_acl =
+        |it: &&ZnodeInfo| it.acl.iter().any(|it| it.id.scheme == "digest") && !user.may(it, Perms::ADMIN);
+    let is_closed = |it: &&ZnodeInfo| it.stat.num_children > 0 && !user.may(it, Perms::CREATE);
+    let counts = [
+        (lasting().filter(|it| bounds.forgets(it.znode.path())).count(), "ringkeeper.historyForget hides their past"),
+        (lasting().filter(has_hidden_acl).count(), "you may not read their full ACL"),
+        (lasting().chain(parent).filter(is_closed).count(), "you may not create children in them"),
+    ];
+    let each = counts.into_iter().filter(|(count, _)| *count > 0);
+    let each = each.map(|(count, why)| format!("An undo may fail for {count} of the znodes concerned, because {why}."));
+    let is_large = lasting().map(|it| it.znode.data_len() as u64).sum::<u64>() > VALUE_BYTES_MAX;
+    each.chain(is_large.then(|| "This is too much data for the console's undo. It needs `ringkeeper undo`.".to_owned()))
+        .collect()
+}
+
 fn too_large() -> Failure {
     bad_request("this is too large an undo for the console: use `ringkeeper undo`")
 }

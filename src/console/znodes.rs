@@ -58,8 +58,11 @@ pub(super) async fn node(user: User, Query(PathQuery { path }): Query<PathQuery>
     })))
 }
 
-/// Whether `matches` accepts `name` as it is stored, or as the page shows it if it is URL-encoded.
-pub(super) fn spelling_matches(name: &str, matches: impl Fn(&str) -> bool) -> bool {
+/// Whether `name` contains `text`, as it is stored or as the page shows it if it is URL-encoded. Ignores ASCII case.
+pub(super) fn name_contains(name: &str, text: &str) -> bool {
+    let matches = |name: &str| {
+        text.is_empty() || name.as_bytes().windows(text.len()).any(|it| it.eq_ignore_ascii_case(text.as_bytes()))
+    };
     matches(name) || (name.contains('%') && percent_decode_str(name).decode_utf8().is_ok_and(|name| matches(&name)))
 }
 
@@ -96,7 +99,7 @@ impl Names {
         if filter.is_empty() {
             before.len()
         } else {
-            before.iter().filter(|it| spelling_matches(&self.text[(*it).clone()], |name| name.contains(filter))).count()
+            before.iter().filter(|it| name_contains(&self.text[(*it).clone()], filter)).count()
         }
     }
 
@@ -108,8 +111,7 @@ impl Names {
         if filter.is_empty() {
             return (count, (offset..count).take(PAGE_ROWS).map(name).map(str::to_owned).collect());
         }
-        let matching: Vec<&str> =
-            (0..count).map(name).filter(|name| spelling_matches(name, |name| name.contains(filter))).collect();
+        let matching: Vec<&str> = (0..count).map(name).filter(|name| name_contains(name, filter)).collect();
         (matching.len(), matching.into_iter().skip(offset).take(PAGE_ROWS).map(str::to_owned).collect())
     }
 }

@@ -4,7 +4,8 @@
 //! ```text
 //!   args.rs, time_flags.rs  the flags that name servers and logins   http.rs   a request to an admin port
 //!   roll.rs                 which members are in sync                codes.rs  the admin port's error codes
-//!   undialable.rs           voters that the leader cannot dial
+//!   undialable.rs           voters that the leader cannot dial       stopping.rs  who may be stopped
+//!   findings.rs             what `status` and the console warn of
 //!
 //!   answers of the admin port: evidence.rs, placement.rs, refusals.rs, slow.rs
 //! ```
@@ -14,11 +15,13 @@
 mod args;
 pub mod codes;
 pub mod evidence;
+pub mod findings;
 pub mod http;
 pub mod placement;
 pub mod refusals;
 pub mod roll;
 mod slow;
+pub mod stopping;
 pub mod time_flags;
 pub mod undialable;
 

@@ -101,18 +101,10 @@ impl Roll {
         Err(format!("{in_sync} of {voter_count} voters would be in sync, which is not a quorum{absent}"))
     }
 
-    /// Checks that these members can be stopped safely. The error gives the reason if not.
-    ///
-    /// `certificate_problem` is set if members cannot complete TLS handshakes with each other. Their existing
-    /// connections still work, but a stop can cause an election, which needs new connections. The check then passes
-    /// only for members that answer "not currently serving". A member that does not answer at all may still be part of
-    /// the quorum.
-    pub fn may_stop(&self, ids: &[ServerId], certificate_problem: Option<&str>) -> Result<(), String> {
-        self.has_quorum(&self.view, ids)?;
-        match certificate_problem.filter(|_| ids.iter().any(|id| self.answers.get(id) != Some(&Answer::NotServing))) {
-            Some(problem) => Err(format!("the ensemble may not recover, because {problem}")),
-            None => Ok(()),
-        }
+    /// The voters whose failure alone would end the quorum. Empty if there is no quorum.
+    pub fn critical_voters(&self) -> Vec<ServerId> {
+        let has_quorum = |stopped: &[ServerId]| self.has_quorum(&self.view, stopped).is_ok();
+        self.view.voters().filter(|id| has_quorum(&[]) && !has_quorum(&[*id])).collect()
     }
 }
 

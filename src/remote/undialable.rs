@@ -15,9 +15,9 @@ pub struct Undialable(BTreeMap<ServerId, Vec<String>>);
 impl Undialable {
     /// Parses the members' answers to `srvr`. Skips voters that are not in sync, because they have a more basic
     /// problem.
-    pub fn of<'a>(roll: &Roll, answers: impl IntoIterator<Item = &'a String>) -> Undialable {
+    pub fn of<'a>(roll: &Roll, answers: impl IntoIterator<Item = &'a str>) -> Undialable {
         let mut voters = BTreeMap::<ServerId, Vec<String>>::new();
-        for line in answers.into_iter().flat_map(|srvr| srvr.lines()) {
+        for line in answers.into_iter().flat_map(str::lines) {
             if let Some((id, address)) = line.strip_prefix(CANNOT_DIAL).and_then(|rest| rest.split_once(" at "))
                 && let Ok(id) = id.parse().map(ServerId)
                 && roll.is_in_step(id)
@@ -39,7 +39,7 @@ impl Undialable {
     ///
     /// It fails if the leader is among them, and the remaining voters form a quorum only with an unreachable voter. If
     /// that voter has the longest log, it wins the election, but the others may be unable to connect to it.
-    pub fn may_stop(&self, roll: &Roll, ids: &[ServerId]) -> Result<(), String> {
+    pub(crate) fn may_stop(&self, roll: &Roll, ids: &[ServerId]) -> Result<(), String> {
         let stops_leader = roll.leader().is_some_and(|(_, leader)| ids.contains(&leader));
         let counts = |id| roll.acknowledges(id) && !ids.contains(&id) && !self.0.contains_key(&id);
         if self.0.is_empty() || !stops_leader || roll.view.has_quorum_of(counts) {

@@ -1,4 +1,5 @@
 //! What the server and the commands need from the operating system: clocks, random bytes, memory, durable files, Kerberos.
+//! Also their one way to unpack a gzip value.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
@@ -12,6 +13,7 @@ pub mod durable;
 pub mod file_lease;
 #[allow(unsafe_code)]
 pub mod gssapi;
+pub mod gzip;
 pub mod layout;
 pub mod mounts;
 pub mod output;

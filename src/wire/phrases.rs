@@ -13,6 +13,12 @@ pub const LOGIN_PROBLEM: &str = "Login problem: ";
 /// A line of `srvr`. Anybody may see it, so it has no details.
 pub const NOT_IN_FORCE: &str = "Configuration problem: the files on disk are not in force";
 
+/// A line of `srvr` that follows [`NOT_IN_FORCE`] if those files have an error.
+pub const WOULD_NOT_START: &str = "Start problem: the server would not start again";
+
+/// A line of `srvr` while the enforced access rules keep refusing clients.
+pub const REFUSING: &str = "Access problem: the rules keep refusing clients";
+
 /// Begins a line of `srvr` with the names of the data that is set aside. Anybody may see it, so it has no paths.
 pub const SET_ASIDE: &str = "Set aside: ";
 

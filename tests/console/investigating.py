@@ -235,20 +235,21 @@ def the_timeline_has_what_happened_while_nobody_looked(_, browser):
         leader, (witness, victim) = cluster.leader(), cluster.followers()
 
         def leader_notes(kind):
-            """A pulse asks nobody, and tells only what the member has seen by itself."""
+            """A pulse asks nobody. Its first run is what the member has seen by itself."""
             def last():
-                return [it["kind"] for it in api(leader, "own/pulse")[1]["answer"]["events"] if it["member"] == str(victim.sid)][-1:]
+                sightings = api(leader, "own/pulse", runs="true")[1]["answer"]["runs"][0]["sightings"]
+                return [it["what"] for it in sightings if it["member"] == victim.sid][-1:]
             wait_for(f"the leader notes: {kind}", lambda: last() == [kind], 60)
 
         victim.kill()
-        leader_notes("down")
+        leader_notes("lost")
         page = browser.open(witness, "tree")
         expect(strip(page)).to_contain_text(re.compile(rf"Member {victim.sid} is down.*Down for \d"))
         strip(page).get_by_role("link", name=f"Member {victim.sid}: down").click()
-        expect(page.locator(".timeline")).to_contain_text("The leader lost its connection")
+        expect(page.locator(".timeline")).to_contain_text(f"Member {leader.sid} lost contact")
         judge_access(page)
         victim.launch()
-        leader_notes("up")
+        leader_notes("joined")
         expect(strip(page)).to_have_attribute("data-tone", "good")
         its_own = f"http://127.0.0.1:{victim.admin}/#/member/{victim.sid}"
         expect(page.get_by_role("link", name="Open its console")).to_have_attribute("href", its_own)

@@ -14,7 +14,11 @@ import traceback
 from stage import SUPER, Browser, ensemble, servers
 import changing
 import investigating
+import logins
 import looking
+import outages
+import reading
+import trusting
 from shop import Shop
 
 STORIES = [
@@ -45,6 +49,20 @@ STORIES = [
     investigating.a_subtree_is_outlined_reversed_and_exported,
     investigating.the_timeline_has_what_happened_while_nobody_looked,
     investigating.an_administrator_sees_who_was_refused,
+    outages.two_followers_die_under_an_open_console_of_the_leader,
+    outages.two_leaders_die_in_turn,
+    outages.an_outage_that_nobody_watched_outlives_the_restart_of_its_witness,
+    outages.a_console_that_opens_late_has_the_true_times_and_says_what_it_cannot_know,
+    trusting.semaphores_have_their_holders_and_waiters,
+    trusting.gzip_values_are_searched_and_compared_and_a_search_has_an_address,
+    trusting.every_member_shows_a_broken_file_and_that_member_must_not_stop,
+    trusting.a_deletion_names_its_znodes_and_promises_no_undo,
+    trusting.continuing_refusals_are_a_warning_and_the_console_causes_none,
+    trusting.activity_finds_an_older_change_and_a_long_transaction_is_drawn_in_parts,
+    trusting.no_draft_is_lost_without_a_question,
+    trusting.an_acl_locks_nobody_out_without_a_warning,
+    reading.every_link_of_the_manual_leads_to_its_section,
+    logins.each_kind_of_login_works_over_tls_and_a_session_ends_on_another_member,
     # These change the ensemble.
     looking.a_killed_leader_appears_in_the_timeline,
     looking.take_over_is_offered_while_apache_is_a_member,
@@ -85,7 +103,7 @@ def main():
     parser.add_argument("words", nargs="*", default=[""])
     parser.add_argument("--minutes", type=int, default=0)
     args = parser.parse_args()
-    servers.limit_minutes(args.minutes + 15)
+    servers.limit_minutes(args.minutes + 25)
     stories = [browsing(args.minutes)] if args.minutes else [it for it in STORIES if any(word in it.__name__ for word in args.words)]
     with ensemble(f"{SUPER}ringkeeper.slowRequestMs=0\n") as cluster, contextlib.closing(Shop(cluster)) as shop, Browser() as browser:
         passed = sum(passes(story, shop, browser) for story in stories)

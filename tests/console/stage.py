@@ -102,13 +102,20 @@ class Browser:
         self.chromium.close()
         self.driver.stop()
 
-    def open(self, server, where, **options):
-        """A page with a storage of its own."""
+    def open(self, server, where, scheme="http", **options):
+        """A page with a storage of its own. `page.answers` are the answers to the next questions; any other question is a fault."""
         page = self.chromium.new_page(viewport={"width": 1280, "height": 800}, **options)
         page.set_default_timeout(PATIENCE_MS)
-        page.origin = f"http://127.0.0.1:{server.admin}/"
+        page.origin = f"{scheme}://127.0.0.1:{server.admin}/"
+        page.answers = []
         page.on("pageerror", lambda error: self.faults.append(error.stack))
-        page.on("dialog", lambda dialog: (self.faults.append(f"alert: {dialog.message}"), dialog.dismiss()))
+
+        def answer(dialog):
+            if not page.answers:
+                self.faults.append(f"alert: {dialog.message}")
+            dialog.accept() if page.answers and page.answers.pop(0) else dialog.dismiss()
+
+        page.on("dialog", answer)
         page.on("console", lambda line: "Content Security" in line.text and self.faults.append(line.text))
         page.on("request", lambda request: request.url.startswith(page.origin) or self.faults.append(request.url))
         page.on("requestfailed", lambda request: self.unanswered.append(f"{request.url}: {request.failure}"))

@@ -44,6 +44,7 @@ def values(rig):
     has(rig.shell("set", "/v", "-f", "-", input=BYTES * 5000, code=7).err, "jute.maxbuffer")
     rig.put({"/v/zip": gzip.compress(b"packed"), "/v/evil": "a\x1b[2J\x9b\rb".encode()})
     same(rig.shell("-s", f"{rig.address}/v", "cat", "-z", "zip").out, "packed")
+    same(rig.shell("grep", "-l", "^packed$", "/v").out, "/v/zip\n")
     for line in "cat /v/evil", "tree -v /v", "grep a /v/evil", "tail -n 1 /v/evil":
         for form in "table", "json":
             same(re.findall("[\x1b\x9b\r]|2J", rig.shell("-o", form, *line.split()).out), ["2J"])

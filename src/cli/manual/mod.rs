@@ -75,7 +75,7 @@ pub(crate) fn closest_topic(word: &str) -> Option<String> {
 
 /// Lets the console link into the manual.
 pub(crate) fn offer_to_console() {
-    ringkeeper_console::offer_manual(pages::all);
+    ringkeeper_console::offer_manual(ringkeeper_console::Manual { pages: pages::all, topic_of: pages::topic_of });
 }
 
 /// Runs `explain`. Fails if the code is unknown.

@@ -2,6 +2,7 @@
 
 import { html, render, useEffect, useLayoutEffect, useState } from './vendor/preact.js';
 import { get, post, setToken, useApi, usePoll } from './api.js';
+import { hasDraft, mayDropDraft } from './drafts.js';
 import { plain } from './format.js';
 import { Asked, Badge, Choice, Dialog, Field, Icon, Notice, Table } from './parts.js';
 import { Strip, judge } from './status.js';
@@ -41,11 +42,11 @@ const KEYS = [
 ];
 
 function route() {
-  const [, page, rest] = location.hash.match(/^#\/(\w+)(\/.*)?$/) ?? [];
+  const [, page, rest, query = ''] = location.hash.match(/^#\/(\w+)(\/[^?]*)?(?:\?(.*))?$/) ?? [];
   try {
-    return { page: Object.hasOwn(PAGES, page) ? page : 'ensemble', rest: decodeURIComponent(rest ?? '/') };
+    return { page: Object.hasOwn(PAGES, page) ? page : 'ensemble', rest: decodeURIComponent(rest ?? '/'), query };
   } catch {
-    return { page: 'ensemble', rest: '/' };
+    return { page: 'ensemble', rest: '/', query: '' };
   }
 }
 
@@ -117,8 +118,8 @@ function Page({ page, ...props }) {
 
 const askEnsemble = async () => ({ ...(await get('ensemble', {}, ROLL_CALL_MS)), heard: Date.now() });
 
-function Frame({ page, rest }) {
-  const me = useApi('me', {}, 10000).data ?? {};
+function Frame({ page, rest, query }) {
+  const me = usePoll(() => get('me'), sessionStorage.getItem('token'), 10000).data ?? {};
   const ensemble = usePoll(askEnsemble, '', ['ensemble', 'member', 'takeover'].includes(page) ? 1000 : 3000);
   const troubled = ensemble.data?.members.filter(it => it.address && it.trouble).length ?? 0;
   // Not every visitor may see the findings.
@@ -127,6 +128,11 @@ function Frame({ page, rest }) {
   const isAlarm = !!verdict && !['good', 'note'].includes(verdict.tone);
   const alarms = findings?.length ?? Math.max(troubled, Number(isAlarm));
   const [dialog, setDialog] = useState();
+  useEffect(() => {
+    const ask = () => setDialog('login');
+    addEventListener('ask-login', ask);
+    return () => removeEventListener('ask-login', ask);
+  }, []);
   const subject = rest !== '/' && plain(['tree', 'history'].includes(page) ? rest : rest.slice(1));
   const title = [isAlarm && verdict.title, subject, PAGES[page].title, me.name, 'ringkeeper'].filter(Boolean).join(' · ');
   useEffect(() => void (document.title = title), [title]);
@@ -134,7 +140,7 @@ function Frame({ page, rest }) {
     document.querySelector('main').focus();
     document.querySelector('.side nav [aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'nearest' });
     scrollTo(0, 0);
-  }, [page, page === 'manual' && rest]);
+  }, [page]);
   const hasApache = ensemble.data?.members.some(it => it.is_apache);
   const isStale = ['tree', 'history', 'locks', 'activity'].includes(page) && ensemble.data?.members.some(it => it.id === me.member && !it.serves);
   const isHidden = { takeover: !hasApache, access: !ensemble.data?.has_access_rules };
@@ -163,16 +169,30 @@ function Frame({ page, rest }) {
     <${Strip} verdict=${verdict} ensemble=${ensemble.data} me=${me} />
     <main tabindex="-1">
       ${isStale && html`<${Notice} tone="warning">This member does not serve clients now. What it shows may be out of date.<//>`}
-      <${Page} key=${page} page=${page} rest=${rest} me=${me} ensemble=${ensemble} />
+      <${Page} key=${page} page=${page} rest=${rest} query=${query} me=${me} ensemble=${ensemble} />
     </main>
     ${dialog && html`<${dialog === 'login' ? Login : Keys} me=${me} onClose=${() => setDialog()} />`}`;
 }
 
-// The key drops all that was shown to another identity.
-const show = () => render(html`<${Frame} key=${sessionStorage.getItem('token') ?? ''} ...${route()} />`, document.getElementById('app'));
+let identity;
 
-addEventListener('hashchange', show);
+function show() {
+  // The key drops all that was shown to another identity. A draft delays that until its dialog is closed.
+  if (!hasDraft()) identity = sessionStorage.getItem('token') ?? '';
+  render(html`<${Frame} key=${identity} ...${route()} />`, document.getElementById('app'));
+}
+
+function onAddress(event) {
+  if (!mayDropDraft()) return history.pushState(null, '', event.oldURL);
+  if (hasDraft()) document.querySelector('dialog[open][data-draft]').close();
+  show();
+}
+
+// The pages are drawn after the address has changed, too late for the browser to restore their place.
+history.scrollRestoration = 'manual';
+addEventListener('hashchange', onAddress);
 addEventListener('login', show);
+addEventListener('close', () => identity !== (sessionStorage.getItem('token') ?? '') && show(), true);
 addEventListener('keydown', onKey);
 systemTheme.addEventListener('change', applyTheme);
 applyTheme();

@@ -1,7 +1,8 @@
 // What all pages are made of. Text from the server only ever becomes a text node.
 
 import { html, useLayoutEffect, useRef, useState } from './vendor/preact.js';
-import { plain, sentence, treeUrl } from './format.js';
+import { mayDropDraft } from './drafts.js';
+import { count, plain, sentence, treeUrl } from './format.js';
 
 const dot = (x, y, r) => `M${x - r} ${y}a${r} ${r} 0 1 0 ${2 * r} 0a${r} ${r} 0 1 0 ${-2 * r} 0`;
 const ICONS = {
@@ -33,7 +34,9 @@ const ICONS = {
 export const Icon = ({ name }) => html`<svg class="icon" viewBox="0 0 20 20" aria-hidden="true"><path d=${ICONS[name]} /></svg>`;
 export const Badge = ({ tone = '', children }) => html`<span class="badge ${tone}">${children}</span>`;
 export const Status = ({ tone, children }) => html`<span class="status ${tone}"><${Icon} name=${tone} />${children}</span>`;
-export const Path = ({ path, href = treeUrl(path) }) => html`<a class="mono path" href=${href}>${plain(path).split(/(?=\/)/).map(part => html`<span>${part}</span>`)}</a>`;
+/** The history has paths of any length. */
+const shortened = path => (path.length > 2048 ? `${path.slice(0, 2048)}…` : path);
+export const Path = ({ path, href = treeUrl(path) }) => html`<a class="mono path" href=${href}>${plain(shortened(path)).split(/(?=\/)/).map(part => html`<span>${part}</span>`)}</a>`;
 export const Session = ({ id }) => html`<a class="mono" href="#/session/${id}">${id}</a>`;
 export const Manual = ({ topic, children }) => html`<a href="#/manual/${topic}">${children}</a>`;
 export const Empty = ({ children }) => html`<p class="empty">${children}</p>`;
@@ -82,14 +85,23 @@ const stacks = columns => columns.length > 3 || columns.some(it => it[2]?.includ
 /**
  * `columns`: [title, cell of a row, class]. `keyOf` keeps the focus on a row that moves.
  * On a phone each row of a wide table becomes a few lines: the class `minor` is left out there, `bare` needs no title, and `line` has one to itself.
+ * No answer can freeze the page, because only `step` rows are drawn until the user asks for more.
  */
-export const Table = ({ label, columns, rows, empty, keyOf, classOf }) => rows.length === 0 ? html`<${Empty}>${empty}<//>` : html`
-  <div class="scroll" tabindex="0" role="group" aria-label=${label}><table class=${stacks(columns) ? 'stacks' : ''}>
-    <thead><tr>${columns.map(([title, , kind]) => html`<th scope="col" class=${kind}>${title}</th>`)}</tr></thead>
-    <tbody>${rows.map(row => html`
-      <tr key=${keyOf?.(row)} class=${classOf?.(row)}>${columns.map(([title, cell, kind]) => html`<td class=${kind} data-title=${title}>${cell(row)}</td>`)}</tr>`)}
-    </tbody>
-  </table></div>`;
+export function Table({ label, columns, rows, empty, keyOf, classOf, step = 500 }) {
+  const [shown, setShown] = useState(step);
+  if (rows.length === 0) return html`<${Empty}>${empty}<//>`;
+  return html`
+    <div class="scroll" tabindex="0" role="group" aria-label=${label}>
+      <table class=${stacks(columns) ? 'stacks' : ''}>
+        <thead><tr>${columns.map(([title, , kind]) => html`<th scope="col" class=${kind}>${title}</th>`)}</tr></thead>
+        <tbody>${rows.slice(0, shown).map(row => html`
+          <tr key=${keyOf?.(row)} class=${classOf?.(row)}>${columns.map(([title, cell, kind]) => html`<td class=${kind} data-title=${title}>${cell(row)}</td>`)}</tr>`)}
+        </tbody>
+      </table>
+      ${rows.length > shown && html`
+        <p class="foot tools">And ${count(rows.length - shown)} more <button type="button" onClick=${() => setShown(shown + step)}>Show more</button></p>`}
+    </div>`;
+}
 
 export const Bar = ({ parts, of }) => html`
   <span class="bar">${parts.map((part, at) => html`<i class="series-${at}" style=${{ width: `${(100 * part) / (of || 1)}%` }} />`)}</span>`;
@@ -97,11 +109,19 @@ export const Bar = ({ parts, of }) => html`
 export const Legend = ({ names }) => html`
   <span class="legend">${names.map((name, at) => html`<span><i class="series-${at % 6}" />${name}</span>`)}</span>`;
 
-/** A modal form. It closes when `onSubmit` succeeds, unless that returns false. A failure is shown in it. */
-export function Dialog({ title, action, kind = '', isReady = true, onSubmit, onClose, children }) {
+/** A modal form. It closes when `onSubmit` succeeds, unless that returns false. A failure is shown in it. `isDraft`: it has unsaved input. */
+export function Dialog({ title, action, kind = '', isReady = true, isDraft = false, onSubmit, onClose, children }) {
   const dialog = useRef();
   const [{ isBusy, error }, setState] = useState({});
   useLayoutEffect(() => dialog.current.showModal(), []);
+  // A draft outlives its login.
+  const [hasLostLogin, setLostLogin] = useState(false);
+  useLayoutEffect(() => {
+    const onLogin = () => setLostLogin(!sessionStorage.getItem('token'));
+    addEventListener('login', onLogin);
+    return () => removeEventListener('login', onLogin);
+  }, []);
+  const cancel = () => (!isDraft || mayDropDraft()) && dialog.current.close();
   const submit = async event => {
     event.preventDefault();
     if (isBusy || !isReady || !action) return;
@@ -113,16 +133,22 @@ export function Dialog({ title, action, kind = '', isReady = true, onSubmit, onC
       setState({ error: caught });
     }
   };
-  const onKeyDown = event => event.key === 'Enter' && (event.ctrlKey || event.metaKey) && submit(event);
+  const onCancel = event => (event.preventDefault(), cancel());
+  // A browser lets a page refuse only every other `cancel` event, so Escape is handled as a key.
+  const onKeyDown = event => (event.key === 'Escape' ? onCancel(event) : event.key === 'Enter' && (event.ctrlKey || event.metaKey) && submit(event));
   return html`
-    <dialog ref=${dialog} class=${kind} aria-labelledby="dialog-title" onClose=${onClose} onKeyDown=${onKeyDown}>
+    <dialog ref=${dialog} class=${kind} aria-label=${title} data-draft=${isDraft ? '' : null} onCancel=${onCancel} onClose=${onClose} onKeyDown=${onKeyDown}>
       <form onSubmit=${submit}>
-        <h2 id="dialog-title">${title}</h2>
+        <h2>${title}</h2>
         ${children}
         <div class="dialog-foot">
+          ${isDraft && hasLostLogin && html`
+            <${Notice} tone="warning">
+              Your login has ended. Your changes are kept. <button type="button" onClick=${() => dispatchEvent(new Event('ask-login'))}>Log in again</button>
+            <//>`}
           <${Failure} error=${error} />
           <div class="tools">
-            <button type="button" onClick=${() => dialog.current.close()}>${action ? 'Cancel' : 'Close'}</button>
+            <button type="button" onClick=${cancel}>${action ? 'Cancel' : 'Close'}</button>
             ${action && html`<button class="primary" disabled=${!isReady}>${isBusy ? 'Working…' : action}</button>`}
           </div>
         </div>

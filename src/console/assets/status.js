@@ -18,11 +18,8 @@ export function toneOf(member) {
 /** @param {Member} member */
 export const roleOf = member => (member.is_down ? 'down' : member.role);
 
-/** "for 5 min", or nothing if it is not known. @param {Ensemble} ensemble @param {Member} member */
-export function downFor({ events }, member) {
-  const last = events.find(it => it.member === member.id && ['down', 'up'].includes(it.kind));
-  return member.is_down && last?.kind === 'down' ? `for ${last.is_exact ? '' : 'at least '}${age(last.at)}` : '';
-}
+/** "for 5 min", or nothing if it is not known. @param {Member} member */
+export const downFor = ({ down_since: since }) => (since ? `for ${since.is_exact ? '' : 'at least '}${age(since.at)}` : '');
 
 /** "member 1", "members 1 and 3". @param {Member[]} members */
 function named(members) {
@@ -53,14 +50,14 @@ function ofMembers(ensemble, me) {
   if (!leader && !ensemble.is_in_quorum) return withoutLeader(ensemble);
   const serving = `${members.filter(it => it.serves).length} of ${members.length} members serve`;
   const unknown = members.filter(it => !it.address);
-  const mayStop = members.some(it => it.serves && it.is_voter && !it.must_stay);
-  const margin = !leader || unknown.length > 0 ? '' : mayStop ? 'Writes go on if one more voter fails.' : 'One more failure stops all writes.';
+  const hasReserve = members.every(it => !it.is_critical);
+  const margin = !leader || unknown.length > 0 ? '' : hasReserve ? 'Writes go on if one more voter fails.' : 'One more failure stops all writes.';
   const down = members.filter(it => it.is_down);
   if (down.length > 0) {
-    const since = down.length === 1 && downFor(ensemble, down[0]);
+    const since = down.length === 1 && downFor(down[0]);
     return {
       tone: 'warning', title: `${sentence(named(down))} ${down.length === 1 ? 'is' : 'are'} down`,
-      detail: `${since ? `Down ${since}. ` : ''}${serving}. ${margin}`, next: `Start ${named(down)}, and stop no other.`, topic: 'RingkeeperMemberDown',
+      detail: `${since ? `Down ${since}. ` : ''}${serving}. ${margin}`, next: `Start ${named(down)}, and stop no other.`, topic: 'RingkeeperMemberDown/what-to-do',
     };
   }
   if (unknown.length > 0) {
@@ -91,6 +88,13 @@ export function judge({ data, error }, me, findings) {
   if (!data) return undefined;
   if (data.is_standalone && !data.is_ready) return { tone: 'bad', title: 'The server is not ready', detail: `${sentence(data.readiness)}.` };
   const verdict = data.is_standalone ? { tone: 'good', title: 'One server, serving', detail: 'Clients wait while it is stopped.' } : ofMembers(data, me);
+  const unstartable = data.members.filter(it => it.would_not_start);
+  if (['good', 'note'].includes(verdict.tone) && unstartable.length > 0) {
+    return {
+      tone: 'warning', title: `${data.is_standalone ? 'This server' : sentence(named(unstartable))} would not start again`, detail: `${verdict.title}.`,
+      next: 'Do not stop it. Run `ringkeeper check-config` on its zoo.cfg.', topic: 'RingkeeperConfigurationNotInForce/what-to-do',
+    };
+  }
   const bad = ['good', 'note'].includes(verdict.tone) && findings.find(it => it.level === 'bad' && it.topic !== 'RingkeeperNoLeader');
   return bad ? { tone: 'warning', title: `${bad.title}: ${bad.detail}`, detail: `${verdict.title}.`, next: adviceOf(bad), topic: bad.topic } : verdict;
 }

@@ -113,6 +113,25 @@ pub fn recognise_seat(path: &str) -> Option<Recipe> {
     Some(Recipe { library, kind: Kind::Election, contenders })
 }
 
+/// The znodes of a semaphore. Its clients queue up for an ordinary lock, whose holder waits for a free lease.
+pub struct SemaphorePaths {
+    pub library: &'static str,
+    /// The path of that lock.
+    pub queue: String,
+    /// Whether the first client in the queue creates its lease before one is free.
+    pub leases_early: bool,
+}
+
+/// Recognises the children of `path` as leases. kazoo's names are plain UUIDs, so they count only if the queue exists.
+pub fn recognise_leases(path: &str, names: &[&str]) -> Option<SemaphorePaths> {
+    if names.iter().all(|name| name.len() == 32 && name.bytes().all(|it| it.is_ascii_hexdigit())) {
+        return Some(SemaphorePaths { library: "kazoo", queue: format!("{path}-__lock__"), leases_early: false });
+    }
+    let queue = format!("{}/locks", path.strip_suffix("/leases")?);
+    let Recipe { library, kind, .. } = recognise(names)?;
+    (kind == Kind::Semaphore).then_some(SemaphorePaths { library, queue, leases_early: true })
+}
+
 /// Splits a name into its ten-digit sequence number and the text before that number.
 fn split_sequence_number(name: &str) -> Option<(u32, &str)> {
     let (stem, digits) = name.split_at_checked(name.len().checked_sub(10)?)?;

@@ -2,9 +2,12 @@
 
 use std::fmt::Write;
 
+use ringkeeper_state::access::RecentRefusals;
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_state::mail::{QuotaReport, Report, Service, Sizes, TreeReport};
-use ringkeeper_wire::phrases::{CANNOT_DIAL, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, SET_ASIDE};
+use ringkeeper_wire::phrases::{
+    CANNOT_DIAL, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, REFUSING, SET_ASIDE, WOULD_NOT_START,
+};
 
 use super::Word;
 use super::lists::Detail;
@@ -142,6 +145,9 @@ fn server_status(word: Word, report: &Report) -> String {
     text.extend(replica.host.unnamed_members.iter().map(|it| format!("{NAMES_UNVERIFIED}{it}\n")));
     text.extend(super::logins::problems(&replica.host).map(|it| format!("{LOGIN_PROBLEM}{it}\n")));
     text.extend(replica.host.configuration_differences.first().map(|_| format!("{NOT_IN_FORCE}\n")));
+    text.extend(replica.host.would_not_start.then(|| format!("{WOULD_NOT_START}\n")));
+    let is_refusing = RecentRefusals::continue_in(report.shards.iter().map(|it| it.recent_refusals), replica.now_wall);
+    text.extend(is_refusing.then(|| format!("{REFUSING}\n")));
     let set_aside = Vec::from_iter(replica.host.set_aside.iter().map(|it| it.name.escape_debug().to_string()));
     text.extend(set_aside.first().map(|_| format!("{SET_ASIDE}{}\n", set_aside.join(", "))));
     text

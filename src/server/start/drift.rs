@@ -13,12 +13,21 @@ use std::time::{Duration, Instant};
 
 use ringkeeper_config::memory::meminfo;
 use ringkeeper_config::{Config, Machine, Outside, Reloaded, Request, assemble};
+use ringkeeper_console::Effective;
 
 /// A load can fail for a cause outside the files, such as DNS. It is then repeated after this time.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// Larger than any valid configuration file.
 const FILE_BYTES_MAX: usize = 16 << 20;
+
+/// How files on disk differ from what the server uses.
+#[derive(Clone, Default)]
+pub(super) struct Differences {
+    /// One for each kind of difference. They name files and keys but no value, because a value may be a secret.
+    pub sentences: Vec<String>,
+    pub would_not_start: bool,
+}
 
 #[derive(Default)]
 pub(super) struct Drift {
@@ -28,13 +37,13 @@ pub(super) struct Drift {
 }
 
 impl Drift {
-    /// One sentence for each kind of difference, or `None` if nothing has changed since the last call. The sentences
-    /// name files and keys but no value, because a value may be a secret.
+    /// `None` if nothing has changed since the last call. Also tells the console's `settings` what the files say now.
     pub(super) fn check(
         &mut self,
         request: &Request,
+        settings: &Effective,
         reloaded: impl FnOnce(&Config) -> Result<Reloaded, String>,
-    ) -> Option<Vec<String>> {
+    ) -> Option<Differences> {
         let is_unchanged = |(path, hash): &(PathBuf, Option<u64>)| hash_of(path, &read(path)) == *hash;
         let is_current = self.files.as_ref().is_some_and(|files| files.iter().all(is_unchanged));
         // A configuration that came through a pipe cannot be read again.
@@ -46,7 +55,8 @@ impl Drift {
         let loaded = assemble(request, &machine).and_then(|new| new.startable().map(|()| new));
         self.files = Some(machine.files.into_inner());
         self.retry_at = loaded.is_err().then(|| Instant::now() + RETRY_AFTER);
-        Some(match loaded.map(|new| reloaded(&new)) {
+        let would_not_start = loaded.is_err();
+        let sentences = match loaded.map(|new| (reloaded(&new), new)) {
             Err(error) => {
                 let place = error.place.map_or("the configuration".to_owned(), |place| place.to_string());
                 let cause = match error.unreadable_file {
@@ -55,16 +65,19 @@ impl Drift {
                 };
                 vec![format!("{cause}, so a reload fails and the server would not start again")]
             }
-            Ok(Err(_)) => {
+            Ok((Err(_), new)) => {
+                settings.compare_with(&new, &[], &[]);
                 vec!["a reload fails, because the files have a change that a running server refuses".to_owned()]
             }
-            Ok(Ok(Reloaded { taken, waiting, .. })) => {
+            Ok((Ok(Reloaded { taken, waiting, .. }), new)) => {
                 let taken =
                     Vec::from_iter(taken.iter().filter_map(|it| it.split([':', '=']).next().map(str::to_owned)));
+                settings.compare_with(&new, &taken, &waiting);
                 let kinds = [("a reload", taken), ("a restart", waiting)].into_iter().filter(|it| !it.1.is_empty());
                 kinds.map(|(step, keys)| format!("these changes wait for {step}: {}", keys.join(", "))).collect()
             }
-        })
+        };
+        Some(Differences { sentences, would_not_start })
     }
 }
 

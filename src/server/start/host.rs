@@ -19,6 +19,7 @@ use ringkeeper_wire::base::Zxid;
 use rustix::process::{Resource, getrlimit, getuid};
 
 use super::certificates::Certificates;
+use super::drift::Differences;
 use super::ensemble::ensemble_settings;
 use crate::clients::accept::TlsMode;
 use crate::disk::files::DataDirs;
@@ -46,7 +47,7 @@ pub struct Board {
     /// The lines of `conf` as changed by a reload.
     reloaded_conf: Mutex<Vec<(&'static str, String)>>,
     /// How the files on disk differ from the configuration in force.
-    differences: Mutex<Vec<String>>,
+    differences: Mutex<Differences>,
     /// The history thread, which parks while the journal is idle.
     pub(super) history: OnceLock<thread::Thread>,
     /// With Kerberos between members. The links use the tickets, and the gauges report on them.
@@ -68,11 +69,12 @@ impl Board {
         for (key, value) in self.reloaded_conf.lock().expect("no holder panics").iter() {
             facts.configuration.iter_mut().filter(|line| line.0 == *key).for_each(|line| line.1.clone_from(value));
         }
-        facts.configuration_differences.clone_from(&self.differences.lock().expect("no holder panics"));
+        let Differences { sentences, would_not_start } = self.differences.lock().expect("no holder panics").clone();
+        (facts.configuration_differences, facts.would_not_start) = (sentences, would_not_start);
         *self.facts.lock().expect("no holder panics") = Some(facts);
     }
 
-    pub(super) fn set_differences(&self, differences: Vec<String>) {
+    pub(super) fn set_differences(&self, differences: Differences) {
         *self.differences.lock().expect("no holder panics") = differences;
     }
 

@@ -12,7 +12,7 @@ use ringkeeper_http::{HistoryBounds, Machines, Unanswered};
 
 use super::affinity::Placer;
 use super::configure::access_files;
-use super::drift::Drift;
+use super::drift::{Differences, Drift};
 use super::host::Board;
 use super::kerberos_files;
 use super::settings::{replica_settings, shard_settings};
@@ -57,7 +57,7 @@ impl Reloader {
             placer: Placer::new(config, plan),
             machines: Machines::default(),
             admission: Arc::new(ConnectionLimits::new(config)),
-            effective: Arc::new(config.effective.clone().into()),
+            effective: Effective::of(config),
             history: Arc::new(config.history.clone().into()),
             board: Arc::default(),
         })
@@ -68,7 +68,8 @@ impl Reloader {
         let start = || -> io::Result<_> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
             std::thread::Builder::new().name("settings".to_owned()).spawn(move || {
-                let (mut drift, mut of_settings, mut of_kerberos) = (Drift::default(), Vec::new(), Vec::new());
+                let (mut drift, mut of_settings, mut of_kerberos) =
+                    (Drift::default(), Differences::default(), Differences::default());
                 while let Ok(is_signalled) = self.reload_signal.wait(COMPARE_EVERY) {
                     if is_signalled {
                         kerberos_files::refresh(&self.running);
@@ -76,13 +77,18 @@ impl Reloader {
                         drift = Drift::default();
                     }
                     of_settings = drift
-                        .check(&self.source.request, |new| Ok(self.placer.reloaded(&self.running, new)?.0))
+                        .check(&self.source.request, &self.effective, |new| {
+                            Ok(self.placer.reloaded(&self.running, new)?.0)
+                        })
                         .unwrap_or(of_settings);
                     let earlier = std::mem::replace(&mut of_kerberos, kerberos_files::differences(&self.running));
-                    for difference in of_kerberos.iter().filter(|it| !earlier.contains(it)) {
+                    for difference in of_kerberos.sentences.iter().filter(|it| !earlier.sentences.contains(it)) {
                         tracing::warn!(code = "RK6022", "{difference}");
                     }
-                    self.board.set_differences([&of_settings[..], &of_kerberos].concat());
+                    self.board.set_differences(Differences {
+                        sentences: [&of_settings.sentences[..], &of_kerberos.sentences].concat(),
+                        would_not_start: of_settings.would_not_start || of_kerberos.would_not_start,
+                    });
                 }
             })
         };
@@ -134,7 +140,7 @@ impl Reloader {
         self.admission.apply_reload(config);
         self.board.apply_reload(config);
         self.history.lock().expect("no holder panics").clone_from(&config.history);
-        self.effective.lock().expect("no holder panics").clone_from(&config.effective);
+        self.effective.apply_reload(config);
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use ringkeeper_wire::base::{ErrorCode, Id, WallMs};
 
 use super::refusals::{Port, Refusals, Refused};
-use super::{AccessRules, Action, Refusal, RefusalTable, Requester};
+use super::{AccessRules, Action, RecentRefusals, Refusal, RefusalTable, Requester};
 use crate::tree::auth::AuthRules;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -220,6 +220,11 @@ impl Enforcer {
     fn check_login(&self, port: Port, requester: &Requester<'_>, is_right: impl Fn(&AccessRules) -> bool) -> bool {
         let refuse = |file: &Recorded| Err(self.record(file, requester, port, Refused::Login));
         self.ask_all(|file| if is_right(&file.rules) { Ok(()) } else { refuse(file) }).is_ok()
+    }
+
+    /// When the rules in force last refused clients. New rules start afresh.
+    pub fn recent_refusals(&self) -> Option<RecentRefusals> {
+        self.enforced().and(self.present.as_ref()).map(|it| it.refusals().enforced)
     }
 
     pub fn on_tick(&self, now: WallMs) {

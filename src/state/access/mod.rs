@@ -9,6 +9,7 @@ mod actions;
 mod enforcer;
 mod grants;
 mod paths;
+mod recent;
 mod refusals;
 mod rules;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use std::net::IpAddr;
 pub use actions::Action;
 pub use enforcer::{AccessMode, Enforcer, Recorded};
 pub use paths::{PATHS_MAX, RefusedPath};
+pub use recent::RecentRefusals;
 pub use refusals::{Port, Refusal, RefusalTable};
 use ringkeeper_wire::base::Id;
 pub use rules::{AccessRules, Denial};

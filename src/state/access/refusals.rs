@@ -10,7 +10,7 @@ use ringkeeper_wire::base::limits::{ACCESS_REFUSAL_ROWS_MAX, ACCESS_REFUSAL_ROWS
 use ringkeeper_wire::base::{Id, WallMs};
 
 use super::paths::{RefusedPath, RefusedPaths};
-use super::{AccessRules, Action, Denial, Requester};
+use super::{AccessRules, Action, Denial, RecentRefusals, Requester};
 use crate::tree::auth::AuthRules;
 use crate::writers::name_of;
 
@@ -90,6 +90,8 @@ pub(super) struct Refusals {
     row_indexes: BTreeMap<IpAddr, BTreeMap<RowKey, Vec<usize>>>,
     /// The number of refusals since [`Refusals::take_recent`], and the first of them.
     recent: Option<(u64, Refusal)>,
+    /// Only those that were enforced, at the client port.
+    pub enforced: RecentRefusals,
     /// The time of the last tick. Zero before the first one.
     now: WallMs,
 }
@@ -110,6 +112,9 @@ impl Refusals {
         };
         let (address, ids_hash) = (requester.address.to_canonical(), FixedState::default().hash_one(requester.ids));
         let now = self.now;
+        if is_enforced && port == Port::Client {
+            self.enforced.add(now);
+        }
         let new_row = || Refusal {
             identity: identity(requester, auth),
             ids: kept_ids(requester, auth),

@@ -23,8 +23,8 @@ pub use slow::{STAGES, Slow, SlowRequestFacts};
 pub use spread::Spread;
 pub use survey::{
     ConnReport, Elected, ElectionKind, ElectionReport, HostFacts, LeadingReport, LearnerState, MemberReport,
-    MissingWrites, ObserverLink, QuotaReport, ReplicaReport, Report, SetAsideData, ShardReport, Sizes, SurveyKind,
-    TreeReport,
+    MissingWrites, ObserverLink, QuotaReport, ReplicaReport, Report, SIGHTINGS_KEPT, Seen, SetAsideData, ShardReport,
+    Sighting, Sizes, SurveyKind, TreeReport,
 };
 pub use to_replica::{Connect, Submit, ToReplica};
 pub use to_shard::{Answer, AnswerKind, Body, Changes, Entry, Past, Service, ToShard, written};

@@ -117,6 +117,8 @@ pub struct ShardReport {
     pub tls_handshakes: u64,
     /// TLS handshakes that failed, and certificates that were refused, since the last `srst`.
     pub auth_failed: u64,
+    /// When the enforced access rules last refused clients.
+    pub recent_refusals: crate::access::RecentRefusals,
     /// Data watches plus child watches.
     pub watch_count: u64,
     /// Memory that clients take: buffers, waiting requests, watches, identities.
@@ -201,6 +203,8 @@ pub struct HostFacts {
     pub first_expiring_certificate: Option<String>,
     /// How the files on disk differ from the configuration in force. One sentence each, without values.
     pub configuration_differences: Vec<String>,
+    /// One of these differences would keep the server from starting again.
+    pub would_not_start: bool,
     pub set_aside: Vec<SetAsideData>,
 }
 
@@ -273,6 +277,8 @@ pub struct MemberReport {
     pub election_ms: u64,
     /// The last elections, the oldest first.
     pub elections: Arc<Vec<ElectionReport>>,
+    /// The last [`SIGHTINGS_KEPT`], in the order in which they were recorded.
+    pub sightings: Arc<Vec<Sighting>>,
     /// The server that this one learns from: the leader, or an observer's master.
     pub leader: Option<ServerId>,
     /// Observers that learn from this follower and are up to date; `None` if it serves none.
@@ -319,6 +325,32 @@ impl std::fmt::Display for MissingWrites {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "the writes after zxid {}, up to {}", self.after, self.through)
     }
+}
+
+pub const SIGHTINGS_KEPT: usize = 128;
+
+/// What a member has noticed about another member, or about the list of members.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Sighting {
+    pub at: WallMs,
+    pub member: ServerId,
+    pub seen: Seen,
+    /// The member that noticed a loss was an established leader. Any other member may itself have been cut off.
+    pub is_leading: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Seen {
+    /// The time is that of the last contact.
+    Lost,
+    /// It does not answer, and nobody knows since when.
+    Missing,
+    /// It is back in sync.
+    Joined,
+    /// With its new `server.N` line.
+    Added(String),
+    Changed(String),
+    Removed,
 }
 
 /// An election, as one member saw it.

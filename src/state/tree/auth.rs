@@ -91,7 +91,7 @@ pub struct AuthRules {
 impl AuthRules {
     /// Whether an identity of this scheme is authenticated, so that an ACL entry of scheme `auth` stands for it
     /// (parity A-15).
-    pub(crate) fn proves(&self, scheme: &str) -> bool {
+    pub fn proves(&self, scheme: &str) -> bool {
         match scheme {
             "digest" => self.digest_enabled,
             "x509" => self.x509_enabled,

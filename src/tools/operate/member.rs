@@ -372,17 +372,12 @@ fn wait_until_safe_to_stop(args: &OkToStopArgs) -> Outcome<[Vec<i64>; 2]> {
                         if args.wait { &hint } else { "" }
                     )));
                 }
-                // Voters that are in sync may still fail to elect a new leader: if the leader cannot connect to them
-                // (they are *undialable*), or if certificates are rejected.
-                let undialable = ensemble.undialable(&roll);
-                match roll
-                    .may_stop(&ids, ensemble.certificate_problem().as_deref())
-                    .and(undialable.may_stop(&roll, &ids))
-                {
+                let obstacles = ensemble.obstacles(&roll);
+                match obstacles.may_stop(&roll, &ids) {
                     _ if ids.is_empty() => "the first server in --server does not report its id; give its ID".into(),
-                    Err(why) => format!("without {}, {why}", server_list(&ids)),
+                    Err(why) => format!("without {}, {}", server_list(&ids), crate::shell::text::sanitize(&why, "")),
                     Ok(()) => {
-                        undialable.sentences().for_each(|it| errln!("warning: {it}"));
+                        obstacles.undialable.sentences().for_each(|it| errln!("warning: {it}"));
                         let remaining_voters =
                             roll.view.voters().filter(|id| roll.acknowledges(*id) && !ids.contains(id));
                         return Ok([ids.iter().map(|id| id.0).collect(), remaining_voters.map(|id| id.0).collect()]);

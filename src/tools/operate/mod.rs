@@ -52,6 +52,7 @@ pub use member::{MemberArgs, OkToStopArgs, member, ok_to_stop};
 pub use purge::{PurgeArgs, purge};
 pub use recover::{RecoverArgs, recover};
 pub use rejoin::{RejoinArgs, rejoin};
+pub(crate) use ringkeeper_remote::findings::server_list;
 pub use slow::{SlowArgs, slow};
 
 /// The interval between progress messages.
@@ -80,13 +81,4 @@ pub(crate) fn with_path<E: Display>(path: &Path) -> impl Fn(E) -> String + '_ {
 /// Joins the items with commas, as in `1,2,3`.
 pub(crate) fn comma_separated(items: impl IntoIterator<Item = impl Display>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
-}
-
-/// Names servers in a sentence: `server 1`, `servers 1 and 2`, or `servers 1, 2 and 3`.
-pub(crate) fn server_list(ids: impl IntoIterator<Item = impl Display>) -> String {
-    match Vec::from_iter(ids.into_iter().map(|id| id.to_string())).as_slice() {
-        [] => "no server".to_owned(),
-        [only] => format!("server {only}"),
-        [others @ .., last] => format!("servers {} and {last}", others.join(", ")),
-    }
 }

@@ -14,12 +14,10 @@ use std::time::Duration;
 use ringkeeper_client::{Answer, at_once};
 use ringkeeper_client::{Client, Error, Options};
 use ringkeeper_remote::http::is_on_this_host;
-use ringkeeper_remote::roll::{Roll, certificate_problems, client_address};
-use ringkeeper_remote::undialable::Undialable;
+use ringkeeper_remote::roll::{Roll, client_address};
+use ringkeeper_remote::stopping::Obstacles;
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
-
-use crate::shell::text::sanitize;
 
 /// How long a member has to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -178,15 +176,9 @@ impl EnsembleClient {
         Answer::of(address, response)
     }
 
-    /// One of the certificate problems that members reported in the last roll call.
-    pub(crate) fn certificate_problem(&self) -> Option<String> {
-        let answers = self.answers.lock().expect("no holder panics");
-        answers.values().flat_map(|it| certificate_problems(it)).min().map(|it| sanitize(it, ""))
-    }
-
-    /// The voters that the leader cannot connect to. `roll` is the result of the last roll call.
-    pub(crate) fn undialable(&self, roll: &Roll) -> Undialable {
-        Undialable::of(roll, self.answers.lock().expect("no holder panics").values())
+    /// What the members reported in the last roll call, whose result is `roll`.
+    pub(crate) fn obstacles(&self, roll: &Roll) -> Obstacles {
+        Obstacles::of(roll, self.answers.lock().expect("no holder panics").iter().map(|(id, srvr)| (*id, &**srvr)))
     }
 }
 

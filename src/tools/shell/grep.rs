@@ -1,11 +1,13 @@
 //! The shell command `grep`.
 
 use clap::Args;
+use ringkeeper_sys::gzip;
 
 use super::context::Shell;
 use super::failure::{Kind, NEGATIVE_RESULT};
-use super::output::{Cell, Format, Style};
+use super::output::{Cell, Format, Style, note};
 use super::pattern::Pattern;
+use super::show::UNPACKED_BYTES_MAX;
 use super::text;
 use super::walk::{Walk, WalkOptions};
 use crate::error::Outcome;
@@ -27,6 +29,18 @@ pub(crate) struct Grep {
     list: bool,
 }
 
+/// The content of a gzip value. Any other value stays as it is.
+fn unpacked(value: Vec<u8>, path: &str) -> Vec<u8> {
+    match gzip::is_packed(&value).then(|| gzip::unpack(&value, UNPACKED_BYTES_MAX)) {
+        Some(Ok(Some(content))) => content,
+        Some(Ok(None)) => {
+            note(&format!("{path} unpacks to more than 64 MiB, so its content was not searched."));
+            value
+        }
+        Some(Err(_)) | None => value,
+    }
+}
+
 pub(super) fn grep(shell: &Shell, args: &Grep) -> Outcome {
     let pattern = Pattern::new(&args.pattern, args.fixed, args.ignore_case)
         .map_err(|error| Kind::Usage.because(format!("{}: {error}; -F searches plain text", args.pattern)))?;
@@ -34,7 +48,9 @@ pub(super) fn grep(shell: &Shell, args: &Grep) -> Outcome {
     // Exit with code 1 unless a line matches.
     let mut outcome = Err(NEGATIVE_RESULT);
     Walk::new(&client, &root, WalkOptions { data: true, ..WalkOptions::default() }).each_readable(out, |visit| {
-        let Some(value) = visit.data.filter(|value| pattern.may_be_in(value)) else { return Ok(()) };
+        let Some(value) = visit.data.map(|it| unpacked(it, &visit.path)).filter(|it| pattern.may_be_in(it)) else {
+            return Ok(());
+        };
         let value = String::from_utf8(value).unwrap_or_else(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
         for (line, found) in value.lines().filter_map(|line| Some((line, pattern.find(line)?))) {
             outcome = Ok(());

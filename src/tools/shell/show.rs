@@ -1,10 +1,10 @@
 //! The shell commands `cat` and `stat`, and helpers that print the difference between two values.
 
-use std::io::Read;
 use std::time::Duration;
 
 use clap::Args;
 use ringkeeper_client::Node;
+use ringkeeper_sys::gzip;
 
 use super::context::Shell;
 use super::failure::Kind;
@@ -13,8 +13,7 @@ use super::past::When;
 use super::text::{self, as_text, sanitize};
 use crate::error::{Explain, Outcome};
 
-/// A megabyte of gzip can unpack to a gigabyte.
-const UNPACKED_BYTES_MAX: u64 = 64 << 20;
+pub(super) const UNPACKED_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, Args)]
 pub(crate) struct Cat {
@@ -58,7 +57,7 @@ pub(crate) fn cat(shell: &Shell, args: &Cat) -> Outcome {
             _ => {
                 text::hex_and_ascii(&bytes)
                     .try_for_each(|(at, hex, ascii)| out.line(&format!("{at:08x}  {hex:47}  {ascii}")))?;
-                if bytes.starts_with(b"\x1f\x8b") && !args.hex {
+                if gzip::is_packed(&bytes) && !args.hex {
                     note("This is gzip; cat -z unpacks it.");
                 }
             }
@@ -94,13 +93,8 @@ fn indented(json: &[u8]) -> Vec<u8> {
 }
 
 fn gunzip(packed: &[u8]) -> Outcome<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if flate2::read::MultiGzDecoder::new(packed).take(UNPACKED_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64
-        > UNPACKED_BYTES_MAX
-    {
-        return Err(Kind::Other.because("it unpacks to more than 64 MiB; pipe it into gunzip"));
-    }
-    Ok(bytes)
+    let bytes = gzip::unpack(packed, UNPACKED_BYTES_MAX)?;
+    bytes.ok_or_else(|| Kind::Other.because("it unpacks to more than 64 MiB; pipe it into gunzip"))
 }
 
 pub(crate) fn stat(shell: &Shell, path: &str, when: &When) -> Outcome {

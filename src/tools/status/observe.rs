@@ -11,7 +11,7 @@ use ringkeeper_client::{Answer, at_once};
 use ringkeeper_client::{Error, Options};
 use ringkeeper_remote::http::{Otherwise, Sender};
 use ringkeeper_remote::roll::{Roll, certificate_problems, client_address};
-use ringkeeper_remote::undialable::Undialable;
+use ringkeeper_remote::stopping::Obstacles;
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
 use serde_json::Value;
@@ -388,9 +388,10 @@ pub(super) fn match_the_rest(servers: &mut [Server], unmatched_addresses: &mut V
 }
 
 impl Observed {
-    /// The voters that the leader cannot connect to.
-    pub(super) fn undialable(&self, roll: &Roll) -> Undialable {
-        Undialable::of(roll, self.servers.iter().map(|it| &it.srvr.text))
+    pub(super) fn obstacles(&self, roll: &Roll) -> Obstacles {
+        let answers = self.servers.iter().filter_map(|it| Some((it.id?, &*it.srvr.text)));
+        let certificate_problem = self.certificate_problems().pop_first().map(str::to_owned);
+        Obstacles { certificate_problem, ..Obstacles::of(roll, answers) }
     }
 
     /// Reads both ports, because a member without a leader reports certificate problems only on its admin port.

@@ -8,9 +8,8 @@ use serde_json::{Value, json};
 
 use super::backups::Ages;
 use super::observe::{Observed, Server};
-use super::verdict::{Condition, Finding, Level, Verdict};
+use super::verdict::{Condition, Level, Verdict};
 use crate::operate::roll::release;
-use crate::operate::server_list;
 use crate::shell::text::sanitize;
 use crate::table::{self, Field};
 
@@ -40,7 +39,7 @@ struct Row<'a> {
 
 impl Row<'_> {
     fn of<'a>(server: &'a Server, observed: &Observed) -> Row<'a> {
-        let (roll, certificate_problem) = (observed.roll.as_ref(), observed.certificate_problems().pop_first());
+        let roll = observed.roll.as_ref();
         let (member, number) = (server.id.zip(roll), |name| server.srvr.field(name)?.parse().ok());
         let (product, version) = server.version().map(release).unzip();
         Row {
@@ -50,9 +49,7 @@ impl Row<'_> {
             admin: server.admin.as_ref().ok().map(|it| it.address.to_string()),
             state: server.state(),
             in_step: member.map(|(id, roll)| roll.is_in_step(id)),
-            may_stop: member.map(|(id, roll)| {
-                roll.may_stop(&[id], certificate_problem).and(observed.undialable(roll).may_stop(roll, &[id])).is_ok()
-            }),
+            may_stop: member.map(|(id, roll)| observed.obstacles(roll).may_stop(roll, &[id]).is_ok()),
             zxid: server.srvr.field("Zxid").or_else(|| server.identity()?.zxid.as_deref()),
             behind: member.and_then(|(id, roll)| behind(roll, id)),
             znodes: number("Node count"),
@@ -145,27 +142,12 @@ pub(super) fn text(observed: &Observed, verdict: &Verdict, has_colour: bool) -> 
             Level::Warning => painted(AnsiColor::Yellow, "Warning"),
             Level::Note => "Note   ".to_owned(),
         };
-        text += &format!("{label}  {}\n", sanitize(&sentence(finding), ""));
+        text += &format!("{label}  {}\n", sanitize(&finding.sentence(), ""));
         if !finding.next.is_empty() {
             text += &format!("         {}\n", sanitize(&finding.next, ""));
         }
     }
     text
-}
-
-/// Verbs in singular and plural. If a finding starts with one, its servers become the subject of the sentence.
-const VERBS: [(&str, &str); 5] =
-    [("has ", "have "), ("reports", "report"), ("is ", "are "), ("was ", "were "), ("serves ", "serve ")];
-
-fn sentence(Finding { servers, what, .. }: &Finding) -> String {
-    let plural = VERBS.iter().find_map(|(one, many)| Some(format!("{many}{}", what.strip_prefix(one)?)));
-    match (&servers[..], plural) {
-        ([], _) => what.clone(),
-        ([only], Some(_)) => format!("server {only} {what}"),
-        ([only], None) => format!("server {only}: {what}"),
-        (_, Some(plural)) => format!("{} {plural}", server_list(servers)),
-        (_, None) => format!("{}: {what}", server_list(servers)),
-    }
 }
 
 fn table(observed: &Observed) -> String {

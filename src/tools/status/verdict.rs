@@ -9,12 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_client::Answer;
 use ringkeeper_client::Error;
+use ringkeeper_remote::findings::{self, Told};
+pub(super) use ringkeeper_remote::findings::{Finding, Level};
 use ringkeeper_remote::roll::Roll;
 use ringkeeper_wire::base::ServerId;
-use ringkeeper_wire::phrases::{
-    ACCESS_RULES, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, SET_ASIDE, SET_ASIDE_ADVICE,
-};
-use serde::Serialize;
 
 use super::backups::Ages;
 use super::observe::{Observed, Server};
@@ -37,25 +35,6 @@ impl Condition {
     pub(super) fn exit_code(self) -> u8 {
         [0, 3, 4, 5][self as usize]
     }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Level {
-    /// Makes the condition at least `Degraded`.
-    Problem,
-    Warning,
-    /// Background, or what could not be seen from here.
-    Note,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct Finding {
-    pub level: Level,
-    /// Ids, or addresses where those are not known. Empty if it is about the whole ensemble.
-    pub servers: Vec<String>,
-    pub what: String,
-    pub next: String,
 }
 
 #[derive(Debug)]
@@ -96,13 +75,11 @@ pub(super) fn evaluate(observed: &Observed) -> Verdict {
     };
     if worst != Some(Condition::NobodyAnswers) {
         check_missing_writes(observed, &mut found);
-        check_certificates(observed, &mut found);
-        check_logins(observed, &mut found);
+        check_answers(observed, &mut found);
         check_elections(observed, &mut found);
         check_sessions(observed, &mut found);
         check_connection_balance(observed, &mut found);
         check_jute_maxbuffer(observed, &mut found);
-        check_access_rules(observed, &mut found);
         check_health(observed, &mut found);
         check_backups(observed, &mut found);
     }
@@ -143,10 +120,6 @@ fn check_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Hea
             }
         }
     }
-    for what in observed.undialable(roll).sentences() {
-        let next = "That voter may fail to lead or rejoin. Check its firewall and its server.N line. More: `ringkeeper help network`";
-        found.add(Level::Problem, None, what, next);
-    }
     for server in &observed.unmatched_addresses {
         let (level, what) = match server.srvr.is_serving() {
             true => (Level::Problem, format!("serves as {}, but is not a member of this ensemble", server.state())),
@@ -168,12 +141,8 @@ fn check_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Hea
         );
     }
     let voters = Vec::from_iter(roll.view.voters());
-    // The voters whose failure alone would end the quorum.
-    let critical_voters = Vec::from_iter(voters.iter().filter(|id| roll.has_quorum(&roll.view, &[**id]).is_err()));
-    if roll.has_quorum(&roll.view, &[]).is_ok()
-        && !critical_voters.is_empty()
-        && !observed.servers.iter().any(|it| it.is_port_unknown)
-    {
+    let critical_voters = roll.critical_voters();
+    if !critical_voters.is_empty() && !observed.servers.iter().any(|it| it.is_port_unknown) {
         let what = "one more failure can stop all writes";
         let any_of = if critical_voters.len() > 1 { "any of " } else { "" };
         found.add(Level::Warning, None, what, format!("Do not stop {any_of}{}.", server_list(critical_voters)));
@@ -320,35 +289,16 @@ fn check_missing_writes(observed: &Observed, found: &mut Findings) {
     }
 }
 
-fn check_certificates(observed: &Observed, found: &mut Findings) {
-    let mut problems = Vec::from_iter(observed.certificate_problems());
-    // Both members report a rejected certificate, as "server A rejects the certificate of server B (NAME): CAUSE". Only
-    // CAUSE differs. Keep the report that sorts last. That is meant to be the one from A, which knows the real cause.
-    problems.reverse();
-    problems.dedup_by_key(|it| it.split("): ").next());
-    let next = "Restart no member until the key store or trust store is corrected. More: `ringkeeper help tls`";
-    while let Some(problem) = problems.pop() {
-        found.add(Level::Problem, None, problem, if problems.is_empty() { next } else { "" });
-    }
-    let lines = observed.servers.iter().flat_map(|it| it.srvr.text.lines());
-    for line in lines.filter(|it| it.starts_with(NAMES_UNVERIFIED)) {
-        let next = "Give that member a certificate for the host in its server.N line. More: `ringkeeper help tls`";
-        found.add(Level::Warning, None, line, next);
-    }
-}
-
-fn check_logins(observed: &Observed, found: &mut Findings) {
-    for server in &observed.servers {
-        let mut problems = Vec::from_iter(server.srvr.text.lines().filter_map(|it| it.strip_prefix(LOGIN_PROBLEM)));
-        if problems.is_empty() {
-            // A member without a leader reports login problems only on its admin port.
-            problems.extend(server.identity().into_iter().flat_map(|it| &it.login_problems).map(String::as_str));
-        }
-        for problem in problems {
-            let next = "Its log has the cause. Read it before you restart a member. More: `ringkeeper help kerberos`";
-            found.add(Level::Problem, Some(server), format!("reports: {problem}"), next);
-        }
-    }
+/// Adds the findings that the console shows too.
+fn check_answers(observed: &Observed, found: &mut Findings) {
+    let told = Vec::from_iter(observed.servers.iter().map(|server| Told {
+        server: server.name(),
+        srvr: &server.srvr.text,
+        certificate_problems: server.identity().map_or(&[], |it| &it.certificate_problems),
+        login_problems: server.identity().map_or(&[], |it| &it.login_problems),
+        has_health_page: server.admin.as_ref().is_ok_and(|it| it.health.is_ok()),
+    }));
+    found.0.extend(findings::of_members(observed.roll.as_ref(), &told).into_iter().map(|(_, finding)| finding));
 }
 
 fn report_unresolved_pod(server: &Server, observed: &Observed, found: &mut Findings) {
@@ -505,42 +455,6 @@ fn check_jute_maxbuffer(observed: &Observed, found: &mut Findings) {
     }
 }
 
-/// Each member enforces its own rules, so a client gets what the most permissive member allows.
-fn check_access_rules(observed: &Observed, found: &mut Findings) {
-    let [mut modes, mut fingerprints] = [const { BTreeMap::<&str, Vec<String>>::new() }; 2];
-    let mut without_rules = Vec::new();
-    // A member that does not serve does not report its rules.
-    for server in observed.servers.iter().filter(|it| it.srvr.field("Mode").is_some()) {
-        match server.srvr.text.lines().find_map(|line| line.strip_prefix(ACCESS_RULES)?.split_once(' ')) {
-            Some((mode, fingerprint)) => {
-                modes.entry(mode).or_default().push(server.name());
-                fingerprints.entry(fingerprint).or_default().push(server.name());
-            }
-            None => without_rules.push(server),
-        }
-    }
-    for server in without_rules.into_iter().filter(|_| !modes.is_empty()) {
-        let next = match server.version().map(release) {
-            Some((APACHE, _)) => "Apache ZooKeeper enforces no access rules. Replace it, or keep clients away from it.",
-            _ => "Set ringkeeper.accessFile there.",
-        };
-        found.add(Level::Warning, Some(server), "has no access rules, although other members have them", next);
-    }
-    if modes.keys().eq([&"report"]) {
-        let next = "`ringkeeper access refusals` shows what they would refuse.";
-        found.add(Level::Note, None, "the access rules are in report mode, so they refuse nothing", next);
-    }
-    for (what, groups, next) in [
-        ("rules", fingerprints, "Give all members the same access file, send them SIGHUP, and check their logs."),
-        ("modes", modes, "Give all members the same ringkeeper.accessMode, and send them SIGHUP."),
-    ] {
-        let each = Vec::from_iter(groups.iter().map(|(value, names)| format!("{value} on {}", server_list(names))));
-        if each.len() > 1 {
-            found.add(Level::Warning, None, format!("the access {what} differ: {}", each.join("; ")), next);
-        }
-    }
-}
-
 /// Adds the findings from each member's health page, except those that this file already derives itself.
 fn check_health(observed: &Observed, found: &mut Findings) {
     let runs_ringkeeper = |it: &&Server| it.version().is_some_and(|version| release(version).0 != APACHE);
@@ -554,19 +468,6 @@ fn check_health(observed: &Observed, found: &mut Findings) {
         match server.admin.as_ref().and_then(|admin| admin.health.as_ref()) {
             Ok(health) => report_health_page(server, health, found),
             Err(why) => {
-                if server.srvr.text.lines().any(|line| line == NOT_IN_FORCE) {
-                    let next = "Run `ringkeeper check-config` on its zoo.cfg. More: `ringkeeper help RingkeeperConfigurationNotInForce`";
-                    found.add(
-                        Level::Warning,
-                        Some(server),
-                        "its files on disk are not the configuration in force",
-                        next,
-                    );
-                }
-                if let Some(names) = server.srvr.text.lines().find_map(|line| line.strip_prefix(SET_ASIDE)) {
-                    let next = format!("{SET_ASIDE_ADVICE} More: `ringkeeper help RK2008`");
-                    found.add(Level::Warning, Some(server), format!("has set old data aside: {names}"), next);
-                }
                 let what = format!("disk, memory, certificates and clock are not checked ({why})");
                 let next =
                     "That needs --admin, and a login with the ADMIN permission on /. More: `ringkeeper help status`";
@@ -583,7 +484,7 @@ fn report_health_page(server: &Server, health: &serde_json::Value, found: &mut F
         let text = |name: &str| finding[name].as_str().unwrap_or_default();
         let level = if text("level") == "bad" { Level::Problem } else { Level::Warning };
         match text("topic") {
-            _ if text("level") == "good" => {}
+            _ if text("level") == "good" || finding["is_from_roll_call"] == true => {}
             // Other functions in this file report these topics.
             "RingkeeperNoLeader"
             | "RingkeeperQuorumAtRisk"

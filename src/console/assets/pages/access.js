@@ -17,7 +17,7 @@ const PATHS_SHOWN = 4;
 
 /** @param {RefusedPath[]} paths */
 const requests = paths => html`
-  ${paths.slice(0, PATHS_SHOWN).map(it => html`<div>${it.operations.join(', ')} <span class="mono">${plain(it.path)}${it.is_subtree ? '/**' : ''}</span></div>`)}
+  ${paths.slice(0, PATHS_SHOWN).map(it => html`<div>${it.operations.join(', ')} <span class="mono path"><span>${plain(it.path)}${it.is_subtree ? '/**' : ''}</span></span></div>`)}
   ${paths.length > PATHS_SHOWN && `and ${count(paths.length - PATHS_SHOWN)} more`}`;
 
 /** @param {Member} it */
@@ -30,7 +30,7 @@ const REFUSALS = [
   ['Subtree', it => it.subtree && html`<${Path} path=${it.subtree} />`, 'wrap'],
   ['Permission', it => it.permission],
   ['Count', it => count(it.count), 'number'],
-  ['Requests', it => requests(it.paths), 'wrap'],
+  ['Requests', it => requests(it.paths), 'wrap paths'],
   ['First', it => it.first && date(it.first), 'minor wrap'],
   ['Last', it => it.last && date(it.last), 'minor wrap'],
 ];

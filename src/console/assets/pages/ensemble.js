@@ -31,9 +31,9 @@ function MayStop({ member }) {
   return html`<details><summary><${Status} tone="warning">No<//></summary><p class="soft">${sentence(plain(member.must_stay))}</p></details>`;
 }
 
-const columns = ensemble => [
+const COLUMNS = [
   ['Member', it => html`<a href="#/member/${it.id}"><strong class="id">${it.id}</strong><span class="mono link">${it.address}</span></a>`],
-  ['Role', it => html`<${Role} member=${it} /> ${downFor(ensemble, it)}`, 'bare'],
+  ['Role', it => html`<${Role} member=${it} /> ${downFor(it)}`, 'bare'],
   ['May stop', it => html`<${MayStop} member=${it} />`],
   ['Software', software, 'minor'],
   ['Last zxid', it => html`<span class="mono">${it.zxid ?? '–'}</span>`, 'minor'],
@@ -61,6 +61,6 @@ export default ({ ensemble, me }) => html`
         ]} />
       </div>
     </section>
-    <${Card} title="Members"><${Table} label="Members" columns=${columns(it)} rows=${it.members} classOf=${row => (row.is_down ? 'down' : '')} /><//>
+    <${Card} title="Members"><${Table} label="Members" columns=${COLUMNS} rows=${it.members} classOf=${row => (row.is_down ? 'down' : '')} /><//>
     ${!it.is_standalone && html`<${Timeline} ensemble=${it} />`}`}
   <//>`;

@@ -24,5 +24,5 @@ function Findings({ findings }) {
 }
 
 export default () => html`
-  <${Heading} title="Health" lead="What this member knows about itself, and what to do about it." />
+  <${Heading} title="Health" lead="This member's own checks, what the other members report, and what to do about it." />
   <${Asked} for=${useApi('findings', {}, 3000)}>${it => html`<${Findings} ...${it} />`}<//>`;

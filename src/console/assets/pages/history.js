@@ -56,7 +56,7 @@ function List({ path, subtree, isWritable }) {
       ${it.known.caveats.map(caveat => html`<${Notice} tone="warning">${plain(caveat)}<//>`)}
       ${it.changes.length > 0 && html`<p><button onClick=${() => setDialog({ Form: Pick })}>Find the accident</button></p>`}
       <${Card} title="Changes" aside=${it.known.from && `Known since ${it.known.from.time > 0 ? date(it.known.from.time) : 'the tree was new'}`}>
-        <${Table} label="Changes" columns=${columns} rows=${it.changes} keyOf=${keyOf} empty=${it.has_more ? 'None on this page that you may see.' : 'No change that you may see is known.'} />
+        <${Table} key=${pages.length} label="Changes" step=${PAGE} columns=${columns} rows=${it.changes} keyOf=${keyOf} empty=${it.has_more ? 'None on this page that you may see.' : 'No change that you may see is known.'} />
         ${(it.has_more || pages.length > 0) && html`
           <div class="foot tools">
             <button disabled=${pages.length === 0} onClick=${() => setPages(pages.slice(0, -1))}>Newer</button>

@@ -24,12 +24,12 @@ function Clients({ id }) {
   return html`<${Card} title="Clients"><${Asked} for=${clients}>${show}<//><//>`;
 }
 
-/** @param {{ ensemble: Ensemble, member: Member }} props */
-const State = ({ ensemble, member }) => html`
+/** @param {{ member: Member }} props */
+const State = ({ member }) => html`
   ${member.trouble && html`
     <${Notice} tone=${member.is_down ? 'bad' : 'warning'}>
-      ${member.is_down && html`<strong>It has been down ${downFor(ensemble, member) || 'for a moment'}. </strong>`}
-      It ${plain(member.trouble)}. <${Manual} topic=${member.is_down ? 'RingkeeperMemberDown' : 'RingkeeperMemberBehind'}>What to do<//>
+      ${member.down_since && html`<strong>It has been down ${downFor(member)}. </strong>`}
+      It ${plain(member.trouble)}. <${Manual} topic=${member.is_down ? 'RingkeeperMemberDown/what-to-do' : 'RingkeeperMemberBehind'}>What to do<//>
     <//>`}
   <section class="card summary">
     <${Figures} of=${[
@@ -67,7 +67,7 @@ export default function MemberPage({ rest, me, ensemble }) {
   const member = ensemble.data?.members.find(it => it.id === id);
   /** @param {Ensemble} it */
   const show = it => html`
-    ${member ? html`<${State} ensemble=${it} member=${member} />` : html`<${Notice} tone="warning">The list has no such member.<//>`}
+    ${member ? html`<${State} member=${member} />` : html`<${Notice} tone="warning">The list has no such member.<//>`}
     <${Executors} rows=${member?.executors ?? []} />
     ${member?.serves && html`<${Clients} key=${id} id=${it.is_standalone ? undefined : id} />`}
     ${!it.is_standalone && html`<${Timeline} ensemble=${it} member=${id} />`}`;

@@ -4,7 +4,7 @@ import { html, useLayoutEffect, useMemo, useRef, useState } from '../vendor/prea
 import uPlot from '../vendor/uplot.js';
 import { get, usePoll } from '../api.js';
 import { bytes, clock, compact, count, fine, latency, plain, zone } from '../format.js';
-import { Asked, Card, Choice, Heading, Legend, Notice } from '../parts.js';
+import { Asked, Card, Choice, Heading, Legend, Manual, Notice } from '../parts.js';
 
 const SPANS = { '5 min': 3e5, '15 min': 9e5, '1 hour': 36e5 };
 const HEIGHT = 156;
@@ -43,12 +43,12 @@ const DETAILS = [
 const STAGES = ['queue', 'judge', 'disk', 'quorum', 'apply', 'send'];
 
 /** The stages are stacked: each line is drawn at the sum up to its stage, which is its `top`. */
-function stagesOf(title, points) {
+function stagesOf(title, points, isSilent) {
   const sums = points.map(({ at, stages_ms: stages }) => ({
     at,
     ...Object.fromEntries((stages ?? []).flatMap((ms, n) => [[STAGES[n], ms], [n, stages.slice(0, n + 1).reduce((sum, it) => sum + it)]])),
   }));
-  return { title, format: fine, lines: STAGES.map((key, top) => ({ key, top, name: key, points: sums })) };
+  return { title, format: fine, lines: STAGES.map((key, top) => ({ key, top, name: key, points: sums, isSilent })) };
 }
 
 /** Times and values of a line. A null breaks it. */
@@ -116,7 +116,8 @@ function Chart({ title, format, lines, range, marks }) {
   }, []);
   useLayoutEffect(() => plot.current.setData(uPlot.join(lines.map(tableOf))), [lines]);
   const time = cursor ?? range[1];
-  const value = ({ points, key }) => format(points.findLast(it => it.at <= time && it.at > time - GAP_MS && it[key] != null)?.[key]);
+  // The last numbers of a member that has stopped answering are not its present ones.
+  const value = ({ points, key, isSilent }) => format(isSilent && (cursor == null || time > points.at(-1)?.at) ? null : points.findLast(it => it.at <= time && it.at > time - GAP_MS && it[key] != null)?.[key]);
   const most = ({ name, points, key }) => `${name} at most ${format(Math.max(0, ...points.map(it => it[key] ?? 0)))}`;
   return html`
     <${Card} title=${title} aside=${cursor && clock(cursor)}>
@@ -142,19 +143,19 @@ function Charts({ members, which, span, marks }) {
     const ends = (chosen.length > 0 ? chosen : members).flatMap(it => (it.points.length > 0 ? [it.points[0].at, it.points.at(-1).at] : []));
     const end = ends.length > 0 ? Math.max(...ends) : Date.now();
     const recent = it => it.points.filter(point => point.at >= end - span);
-    const detail = ([title, format, names]) => ({ title, format, lines: Object.entries(names).map(([key, name]) => ({ key, name, points: recent(chosen[0]) })) });
-    const compared = ([title, format, key]) => ({ title, format, lines: members.map(it => ({ key, name: `on ${it.member}`, points: recent(it) })) });
+    const detail = ([title, format, names]) => ({ title, format, lines: Object.entries(names).map(([key, name]) => ({ key, name, points: recent(chosen[0]), isSilent: !!chosen[0].why })) });
+    const compared = ([title, format, key]) => ({ title, format, lines: members.map(it => ({ key, name: `on ${it.member}`, points: recent(it), isSilent: !!it.why })) });
     return [
       [Math.max(end - span, Math.min(end - 10000, ...ends)), end],
       chosen.length > 0
         ? [
           ...DETAILS.slice(0, 3).map(detail),
-          stagesOf('Stages of a write, mean', recent(chosen[0])),
+          stagesOf('Stages of a write, mean', recent(chosen[0]), !!chosen[0].why),
           ...DETAILS.slice(3).map(detail),
         ]
         : [
           ...COMPARED.slice(0, 6).map(compared),
-          ...members.map(it => stagesOf(`Stages of a write on ${it.member}, mean`, recent(it))),
+          ...members.map(it => stagesOf(`Stages of a write on ${it.member}, mean`, recent(it), !!it.why)),
           ...COMPARED.slice(6).map(compared),
         ],
     ];
@@ -179,5 +180,6 @@ export default function Metrics({ me, ensemble }) {
     <//>
     ${members.some(it => it.why) && html`
       <${Notice} tone="warning">${members.filter(it => it.why).map(it => html`<p>Member ${it.member} does not tell its numbers: ${plain(it.why)}</p>`)}<//>`}
-    <${Asked} for=${poll}>${() => html`<${Charts} members=${members} which=${members.length > 1 ? which : members[0].name} span=${SPANS[span]} marks=${marks} />`}<//>`;
+    <${Asked} for=${poll}>${() => html`<${Charts} members=${members} which=${members.length > 1 ? which : members[0].name} span=${SPANS[span]} marks=${marks} />`}<//>
+    <p class="soft">Latencies are measured inside the server, without the network to the client. <${Manual} topic="slow/the-stages">What the stages of a write mean<//></p>`;
 }

@@ -93,7 +93,7 @@ function Session({ session, me }) {
       <${Some} title="Watches" columns=${WATCHES} rows=${it.watches} total=${it.client?.watches ?? 0} />
     </div>`;
   /** @param {Changes} it */
-  const list = it => html`<${Table} label="Last changes" columns=${changeColumns()} rows=${it.changes} empty="The history has none that you may see." />`;
+  const list = it => html`<${Table} label="Last changes" step=${20} columns=${changeColumns()} rows=${it.changes} empty="The history has none that you may see." />`;
   return html`
     <${Heading} title=${html`Session <span class="mono">${plain(session)}</span>`} lead="What it holds, watches and has changed.">
       <span class="soft">${obstacle}</span>

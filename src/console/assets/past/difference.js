@@ -1,15 +1,17 @@
 // Two states of a znode, line by line. Values are hostile, so the work and what is shown are bounded.
 
 import { html, useMemo } from '../vendor/preact.js';
+import { usePoll } from '../api.js';
 import { bytes, count, plain } from '../format.js';
-import { PERMISSIONS } from '../tree/change.js';
-import { dump, fromBase64, indentedText, toText } from '../tree/value.js';
+import { aclLines } from '../tree/change.js';
+import { dump, fromBase64, gunzip, indentedText, toText } from '../tree/value.js';
 
 /** @import { Content } from '../types.js' */
 /** @typedef {[sign: string, text: string]} Line */
 
 const PAIRS_MAX = 1e6;
 const LINES_MAX = 300;
+const LINES_COMPARED_MAX = 5e4;
 const CHARS_MAX = 1000;
 const HEX_BYTES_MAX = 64e3;
 const CONTEXT = 3;
@@ -42,7 +44,7 @@ function compare(old, next) {
   while (head + tail < shorter && old.at(-1 - tail) === next.at(-1 - tail)) tail++;
   /** @param {string[]} all */
   const middle = all => all.slice(Math.max(0, head - CONTEXT - 1), all.length - Math.max(0, tail - CONTEXT - 1));
-  const lines = aligned(middle(old), middle(next));
+  const lines = aligned(middle(old).slice(0, LINES_COMPARED_MAX), middle(next).slice(0, LINES_COMPARED_MAX));
   const isShown = lines.map((_, at) => lines.slice(Math.max(0, at - CONTEXT), at + CONTEXT + 1).some(it => it[0] !== ' '));
   return lines.flatMap((line, at) => (isShown[at] ? [line] : isShown[at - 1] === false ? [] : [[' ', '…']]));
 }
@@ -55,8 +57,8 @@ function textsOf(values) {
   return indented[0] === indented[1] ? texts : indented;
 }
 
-/** @param {Content} [it] */
-const aclLines = it => (it?.acl ?? []).map(({ scheme, id, perms }) => `${scheme}:${id} may ${PERMISSIONS.filter((_, bit) => perms & (1 << bit)).join(', ')}`);
+/** The content of each gzip value, and null for any other. @param {(Content | undefined)[]} sides */
+const unpack = sides => Promise.all(sides.map(it => gunzip(fromBase64(it?.value)).catch(() => null)));
 
 /** @param {{ title: string, lines: Line[] }} props */
 function Lines({ title, lines }) {
@@ -73,16 +75,21 @@ function Lines({ title, lines }) {
 
 /** A side is missing if the znode does not exist there. @param {{ before?: Content, after?: Content }} props */
 export function Difference({ before, after }) {
+  /** @type {(Uint8Array | null)[] | undefined} */
+  const unpacked = usePoll(() => unpack([before, after]), `${before?.value} ${after?.value}`, 0).data;
   const value = useMemo(() => {
     if (before && after && before.value === after.value) return null;
-    const values = [before, after].map(it => fromBase64(it?.value));
+    if (!unpacked) return { title: 'Value', lines: [] };
+    const values = [before, after].map((it, at) => unpacked[at] ?? fromBase64(it?.value));
     const [old, next] = textsOf(values).map(it => (it ? it.split('\n') : []));
     const lines = compare(old, next);
-    const sizes = [before, after].flatMap((it, at) => (it ? [it.value === null ? 'null' : bytes(values[at].length)] : []));
+    const sizes = [before, after].flatMap((it, at) => (it ? [it.value === null ? 'null' : `${bytes(values[at].length)}${unpacked[at] ? ' gunzipped' : ''}`] : []));
     const isTruncated = values.some(it => it.length > HEX_BYTES_MAX) && values.some(it => toText(it) === null);
-    return { title: `Value: ${sizes.join(', then ')}${isTruncated ? `. Only the first ${bytes(HEX_BYTES_MAX)} are compared` : ''}`, lines };
-  }, [before, after]);
-  const acl = compare(aclLines(before), aclLines(after));
+    const isLong = Math.max(old.length, next.length) > LINES_COMPARED_MAX;
+    const limit = isTruncated ? `Only the first ${bytes(HEX_BYTES_MAX)} are compared` : isLong && `At most ${count(LINES_COMPARED_MAX)} lines are compared`;
+    return { title: `Value: ${sizes.join(', then ')}${limit ? `. ${limit}` : ''}`, lines };
+  }, [before, after, unpacked]);
+  const acl = compare(aclLines(before?.acl ?? []), aclLines(after?.acl ?? []));
   const hasAcl = acl.some(it => it[0] !== ' ');
   return html`
     <div class="differences">

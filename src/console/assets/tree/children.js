@@ -77,6 +77,17 @@ export function Children({ path, chosen }) {
     placedFor.current = chosen;
     move(data.offset + chosenAt);
   }, [chosen, chosenAt, height]);
+  // If that znode is beyond the first rows, the server tells its place.
+  const isElsewhere = !!data && chosenAt < 0 && height > 0 && chosen !== path && parentOf(chosen) === path && placedFor.current !== chosen && !filter;
+  const latestMove = useRef();
+  latestMove.current = move;
+  useLayoutEffect(() => {
+    if (!isElsewhere) return;
+    let isOver;
+    const place = page => !isOver && ((placedFor.current = chosen), latestMove.current(page.offset));
+    get('children', { path, reverse, anchor: chosen.split('/').pop() }).then(place, () => {});
+    return () => (isOver = true);
+  }, [chosen, isElsewhere]);
   const open = place => {
     if (!rowAt(place)) return;
     setCursor(place);

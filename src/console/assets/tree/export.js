@@ -1,6 +1,6 @@
 // A subtree as the JSON lines that `ringkeeper shell cp -r json:FILE` reads.
 
-import { html } from '../vendor/preact.js';
+import { html, useEffect, useRef } from '../vendor/preact.js';
 import { get } from '../api.js';
 import { bytes, childOf, count, plain, plural } from '../format.js';
 import { Dialog, Notice } from '../parts.js';
@@ -25,12 +25,13 @@ async function childrenOf(path) {
 /** An entry as `ringkeeper shell` writes it. @param {{ scheme: string, id: string, perms: number }} entry */
 const aclText = ({ scheme, id, perms }) => `${scheme}:${id}:${[...'cdrwa'].filter(it => perms & (1 << 'rwcda'.indexOf(it))).join('')}`;
 
-/** Paths are relative to `top`. @param {string} top */
-async function linesOf(top) {
+/** Paths are relative to `top`. @param {string} top @param {{ current: boolean }} isCancelled */
+async function linesOf(top, isCancelled) {
   /** @type {object[]} */
   const lines = [];
   const paths = [top];
   for (const path of paths) {
+    if (isCancelled.current) break;
     if (paths.length > ZNODES_MAX) throw new Error('The subtree has grown too large. Nothing was exported.');
     // A znode may have been deleted since its parent was listed.
     const node = await get('node', { path }).catch(error => (error.status === 404 && path !== top ? null : Promise.reject(error)));
@@ -46,7 +47,12 @@ async function linesOf(top) {
 /** @param {{ node: { path: string, descendants: number, bytes: number }, onClose: () => void }} props */
 export function Export({ node, onClose }) {
   const fits = node.descendants < ZNODES_MAX && node.bytes <= BYTES_MAX;
-  const save = async () => download(await linesOf(node.path), node.path.split('/').pop() || 'root', 'jsonl');
+  const isCancelled = useRef(false);
+  useEffect(() => () => (isCancelled.current = true), []);
+  const save = async () => {
+    const lines = await linesOf(node.path, isCancelled);
+    if (!isCancelled.current) download(lines, node.path.split('/').pop() || 'root', 'jsonl');
+  };
   return html`
     <${Dialog} title="Export ${plain(node.path)}" action="Export" isReady=${fits} onSubmit=${save} onClose=${onClose}>
       <p>${plural(node.descendants + 1, 'znode')} with ${bytes(node.bytes)}, as JSON lines for <code>ringkeeper shell cp -r json:FILE PATH</code>.</p>

@@ -13,13 +13,14 @@ const COLUMNS = [
 ];
 
 export function Search({ query, onClose }) {
-  const [{ found, searched, state, error }, setState] = useState({ found: [], searched: 0 });
+  const [{ found, searched, unsearched, state, error }, setState] = useState({ found: [], searched: 0 });
   useEffect(() => {
     let isOver;
     const step = async (before, from) => {
       const part = await get('search', { ...query, from }).catch(caught => ({ error: caught, found: [], searched: 0 }));
       if (isOver) return;
       const now = { found: [...before.found, ...part.found], searched: before.searched + part.searched, error: part.error };
+      now.unsearched = (before.unsearched ?? 0) + (part.unsearched ?? 0);
       now.state = part.error ? 'Failed after' : part.next == null ? 'Searched' : now.found.length >= FOUND_MAX ? 'Stopped after' : null;
       setState(now);
       if (!now.state) step(now, part.next);
@@ -31,8 +32,8 @@ export function Search({ query, onClose }) {
   return html`
     <${Failure} error=${error} />
     <${Card} title="${plural(found.length, 'match', 'matches')} below ${plain(query.path)}" aside=${aside}>
-      <div onClick=${event => event.target.hash === location.hash && onClose()}>
-        <${Table} label="Matches" columns=${COLUMNS} rows=${found} empty=${state ? 'Nothing that you may read matches.' : 'Nothing yet.'} />
-      </div>
+      <${Table} label="Matches" columns=${COLUMNS} rows=${found} empty=${state === 'Searched' ? 'Nothing that you may read matches.' : 'Nothing yet.'} />
+      ${query.values && unsearched > 0 && html`
+        <p class="foot">The content of ${plural(unsearched, 'gzip value')} is too large, and was not searched. Use <code>ringkeeper shell grep</code>.</p>`}
     <//>`;
 }

@@ -59,7 +59,7 @@ export function dump(data) {
   }).join('\n');
 }
 
-async function gunzip(data) {
+export async function gunzip(data) {
   if (data[0] !== 0x1f || data[1] !== 0x8b) return null;
   // Small pieces: the stream unpacks each of them whole.
   let [at, size] = [0, 0];

@@ -43,6 +43,9 @@ function Stat({ node }) {
   return html`<${Table} label="Stat" rows=${rows} columns=${[['Field', it => it[0]], ['Value', it => html`<span class="mono">${it[1]}</span>`]]} />`;
 }
 
+/** No server deletes these. */
+const BUILT_IN = ['/', '/zookeeper', '/zookeeper/config', '/zookeeper/quota'];
+
 const TABS = { Value, Watchers, ACL: Acl, Stat };
 
 export function Znode({ path, node, isWritable }) {
@@ -62,7 +65,7 @@ export function Znode({ path, node, isWritable }) {
           <div class="tools">
             ${isWritable && html`
               ${tab === 'ACL' ? button('Edit ACL', 'e', EditAcl, it.may.admin) : button('Edit', 'e', Edit, it.may.write)}
-              ${button('New child', 'n', Create, it.may.create)}${button('Delete', 'd', Delete, it.path !== '/')}`}
+              ${button('New child', 'n', Create, it.may.create)}${button('Delete', 'd', Delete, !BUILT_IN.includes(it.path))}`}
             ${button('Export', 'x', Export, !it.owner)}<a class="button" href=${historyUrl(path)}>History</a>
           </div>
         </div>

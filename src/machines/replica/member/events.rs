@@ -161,7 +161,7 @@ impl Member {
         });
         // Housekeeping: warnings, expiry and disk space.
         self.handle(turn, |member, cx| {
-            member.diagnostics.tick(&member.role, &member.ensemble, &member.stalls, cx.now.mono);
+            member.diagnostics.tick(&member.role, &member.ensemble, &member.stalls, cx.now);
             member.expire_sessions(cx);
             if member.role.orders_writes() && !cx.core.restore.is_under_way() {
                 cx.core.delete_expired_containers_and_ttls(cx.now);

@@ -91,6 +91,7 @@ impl Member {
             quorum_size: self.ensemble.settings.view.voters().count() as u64,
             election_ms: self.ensemble.voting.last_election_ms(),
             elections: self.diagnostics.elections(),
+            sightings: self.diagnostics.sightings(),
             leader: as_learner.map(|following| following.source()),
             observers: as_learner.and_then(|following| following.observer_count()),
             observer_links: if matches!(kind, SurveyKind::Observers { .. }) {

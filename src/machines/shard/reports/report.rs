@@ -47,6 +47,13 @@ impl Shard {
             outstanding_count: self.clients.outstanding.requests as u64,
             connection_drop_probability: self.gate.bucket.lock().drop_probability(),
             auth_failed: self.counters.stats.auth_failed,
+            recent_refusals: self
+                .clients
+                .access
+                .enforcer
+                .as_ref()
+                .and_then(|it| it.recent_refusals())
+                .unwrap_or_default(),
             watch_count: self.clients.watches.watch_count() as u64,
             client_memory_bytes: (self.clients.memory() + self.committed.listings.memory()) as u64,
             client_turn_nanos_max: self.clients.budget.turn_cost_max(),

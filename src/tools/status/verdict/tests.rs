@@ -1,6 +1,7 @@
 //! Tests of the verdict of `ringkeeper status`, with made-up answers from the members.
 
 use ringkeeper_client::parse_address;
+use ringkeeper_wire::phrases::{ACCESS_RULES, NOT_IN_FORCE, REFUSING, WOULD_NOT_START};
 use ringkeeper_zab::View;
 use serde_json::json;
 
@@ -90,6 +91,26 @@ fn with_a_certificate_problem_only_a_member_that_does_not_serve_may_stop() {
     observed.servers[0].srvr.text += "Certificate problem: server 1 rejects the certificate of server 5\n";
     let status = screen::json(&observed, &evaluate(&observed));
     assert_eq!([0, 1, 4].map(|at| status["members"][at]["may_stop"] == true), [false, false, true]);
+}
+
+#[test]
+fn a_member_that_would_not_start_again_must_not_stop() {
+    let mut observed = ensemble("leader follower follower");
+    observed.servers[1].srvr.text += &format!("{NOT_IN_FORCE}\n{WOULD_NOT_START}\n");
+    observed.servers[2].srvr.text += &format!("{NOT_IN_FORCE}\n");
+    let verdict = evaluate(&observed);
+    let status = screen::json(&observed, &verdict);
+    assert_eq!([0, 1, 2].map(|at| status["members"][at]["may_stop"] == true), [true, false, true]);
+    assert!(verdict.findings[0].sentence().starts_with("server 2") && verdict.findings[0].what.ends_with("again"));
+}
+
+#[test]
+fn continuing_refusals_are_one_warning_that_needs_no_admin_port() {
+    let mut observed = ensemble("leader follower follower");
+    observed.servers[1..].iter_mut().for_each(|it| it.srvr.text += &format!("{REFUSING}\n"));
+    let Verdict { condition: Condition::Good, findings, .. } = evaluate(&observed) else { panic!("not good") };
+    assert_eq!(findings[0].sentence(), "servers 2 and 3: the access rules keep refusing clients");
+    assert!(findings[0].level == Level::Warning && findings[0].next.contains("access refusals"));
 }
 
 #[test]

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use ringkeeper_state::mail::metrics::Basic;
-use ringkeeper_state::mail::{Elected, ElectionKind, ElectionReport};
+use ringkeeper_state::mail::{Elected, ElectionKind, ElectionReport, Sighting};
 use ringkeeper_wire::base::{Epoch, Instant, Now, PeerAddress, ServerId, WallMs};
 use ringkeeper_zab::View;
 
+use super::attendance::Attendance;
 use super::stalls::DiskStalls;
 use super::voting::Voting;
 use crate::replica::member::ensemble::Ensemble;
@@ -18,7 +19,7 @@ use crate::replica::member::role::Role;
 const WARN_EVERY_MS: u64 = 5_000;
 
 /// Every healthy voter answers within this time of an election.
-const VOTER_REPLY_TIMEOUT_MS: u64 = 1_000;
+pub(super) const VOTER_REPLY_TIMEOUT_MS: u64 = 1_000;
 
 /// How many elections are remembered.
 const ELECTIONS_KEPT: usize = 64;
@@ -30,6 +31,7 @@ pub(crate) struct Diagnostics {
     /// Detects learners that keep rejoining this server.
     pub rejoins: Rejoins,
     timeline: Timeline,
+    attendance: Attendance,
     /// When this server last had a role, or started.
     without_role_since: Instant,
     /// When a tick first found this member outside an epoch. `None` while it is in an epoch.
@@ -53,6 +55,10 @@ impl Diagnostics {
 
     pub(crate) fn elections(&self) -> Arc<Vec<ElectionReport>> {
         self.timeline.0.clone()
+    }
+
+    pub(crate) fn sightings(&self) -> Arc<Vec<Sighting>> {
+        self.attendance.sightings.clone()
     }
 
     /// Records an unplanned end of the role.
@@ -98,9 +104,10 @@ impl Diagnostics {
         self.refused_client_count += clients;
     }
 
-    pub(crate) fn tick(&mut self, role: &Role, ensemble: &Ensemble, stalls: &DiskStalls, now: Instant) {
-        self.warn_of_refused_clients(now);
-        self.warn_of_no_quorum(role, ensemble, stalls, now);
+    pub(crate) fn tick(&mut self, role: &Role, ensemble: &Ensemble, stalls: &DiskStalls, now: Now) {
+        self.attendance.tick(role, ensemble, now);
+        self.warn_of_refused_clients(now.mono);
+        self.warn_of_no_quorum(role, ensemble, stalls, now.mono);
     }
 
     fn warn_of_refused_clients(&mut self, now: Instant) {

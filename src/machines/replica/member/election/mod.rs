@@ -1,5 +1,6 @@
 //! Starts elections, and handles their notifications and results. The algorithm itself is in `ringkeeper_zab`.
 
+mod attendance;
 pub(super) mod credentials;
 pub(super) mod data;
 pub(super) mod diagnostics;
