@@ -107,9 +107,13 @@ struct AclEntry {
 pub(super) async fn set_acl(editor: Editor, Json(SetAcl { expected, acl, is_preview }): Json<SetAcl>) -> Answer {
     let list: Vec<Acl> = acl.iter().map(|it| Acl { perms: it.perms, id: Id::new(&it.scheme, &it.id) }).collect();
     expected.check(&editor.0).await?;
-    let (user, present) = (editor.0.clone(), editor.0.read_without_recording(&expected.path).await?.acl);
+    let (user, present) = (editor.0.clone(), editor.0.read_without_recording(&expected.path).await?);
     let review = compute(move || {
-        lost_permissions(&list, &present, &user.ids, &user.console.control.auth).map(|lost| (list, lost))
+        // Without the permission, the write itself is refused, and that is recorded.
+        if !user.may(&present, Perms::ADMIN) {
+            return Ok((list, Vec::new()));
+        }
+        lost_permissions(&list, &present.acl, &user.ids, &user.console.control.auth).map(|lost| (list, lost))
     });
     let (list, lost) = review.await?;
     if is_preview {

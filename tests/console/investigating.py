@@ -13,6 +13,7 @@ from changing import saved
 from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE, make_acl
 from looking import HOSTILE, judge_access, strip
 from member import wait_for
+from outages import kill
 from shop import queue_up
 
 STAGES = ("queue", "judge", "disk", "quorum", "apply", "send")
@@ -233,23 +234,13 @@ def restore_own_backup(server):
 def the_timeline_has_what_happened_while_nobody_looked(_, browser):
     with ensemble(f"{SUPER}reconfigEnabled=true\n") as cluster:
         leader, (witness, victim) = cluster.leader(), cluster.followers()
-
-        def leader_notes(kind):
-            """A pulse asks nobody. Its first run is what the member has seen by itself."""
-            def last():
-                sightings = api(leader, "own/pulse", runs="true")[1]["answer"]["runs"][0]["sightings"]
-                return [it["what"] for it in sightings if it["member"] == victim.sid][-1:]
-            wait_for(f"the leader notes: {kind}", lambda: last() == [kind], 60)
-
-        victim.kill()
-        leader_notes("lost")
+        kill(victim, leader)
         page = browser.open(witness, "tree")
         expect(strip(page)).to_contain_text(re.compile(rf"Member {victim.sid} is down.*Down for \d"))
         strip(page).get_by_role("link", name=f"Member {victim.sid}: down").click()
         expect(page.locator(".timeline")).to_contain_text(f"Member {leader.sid} lost contact")
         judge_access(page)
         victim.launch()
-        leader_notes("joined")
         expect(strip(page)).to_have_attribute("data-tone", "good")
         its_own = f"http://127.0.0.1:{victim.admin}/#/member/{victim.sid}"
         expect(page.get_by_role("link", name="Open its console")).to_have_attribute("href", its_own)

@@ -14,6 +14,7 @@ KEYS = servers.REPOSITORY / "tests/certificates"
 SETTINGS = "".join(f"{it}.keyStore.location={KEYS}/server.pem\n{it}.trustStore.location={KEYS}/authority.pem\n"
                    for it in ("ssl", "ssl.quorum")) + f"""{SUPER}admin.forceHttps=true
 admin.needClientAuth=true
+maxSessionTimeout=15000
 java.security.auth.login.config={servers.REPOSITORY}/tests/logins/server.conf
 authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
 """

@@ -6,6 +6,7 @@ import time
 from stage import api, ensemble, expect, go
 
 # isort: split
+from cluster import CALM_LEADER_TIMEOUT
 from looking import judge_access, strip
 from member import wait_for
 
@@ -22,15 +23,36 @@ def recorded(member):
     return api(member, "own/pulse", runs="true")[1]["answer"]["runs"]
 
 
+def let_ticks_pass(*members):
+    """A member notes at its ticks whom it is in contact with."""
+    def has_stayed(member):
+        run = recorded(member)[0]
+        return run["waits"][-1]["end"] and run["as_of"] - run["waits"][-1]["end"]["at"] > 500
+
+    wait_for("the members have seen each other", lambda: all(map(has_stayed, members)), 60)
+
+
 def kill(victim, witness):
     """Returns the times between which the victim died, once the witness has recorded that."""
     def losses():
         return sum(it["member"] == victim.sid and it["what"] == "lost" for it in recorded(witness)[0]["sightings"])
 
+    let_ticks_pass(victim, witness)
     before, began = losses(), now()
     victim.kill()
     wait_for(f"{witness} misses {victim}", lambda: losses() > before, 60)
     return began - TICK_SLACK_MS, now()
+
+
+def end_quorum(victim, survivor):
+    """As `kill`, and returns when the survivor has been without a leader for long enough to call it an outage."""
+    def has_waited():
+        run = recorded(survivor)[0]
+        return not run["waits"][-1]["end"] and run["as_of"] - run["waits"][-1]["began"] > 1000
+
+    began = kill(victim, survivor)[0]
+    wait_for(f"{survivor} has no leader", has_waited, 60)
+    return began, now()
 
 
 def start(cluster, *members):
@@ -75,7 +97,7 @@ def check_outage(entries, second_death, return_):
 
 
 def two_followers_die_under_an_open_console_of_the_leader(_, browser):
-    with ensemble() as cluster:
+    with ensemble(CALM_LEADER_TIMEOUT) as cluster:
         leader, (one, other) = cluster.leader(), cluster.followers()
         page = browser.open(leader, "metrics")
         legend = page.locator(".card", has_text="Connections").locator(".legend")
@@ -84,7 +106,7 @@ def two_followers_die_under_an_open_console_of_the_leader(_, browser):
         expect(page.locator(".notice")).to_contain_text(f"Member {one.sid} does not tell")
         assert f"–on {one.sid}" in legend.text_content()
         go(page, "ensemble")
-        deaths.append(kill(other, leader))
+        deaths.append(end_quorum(other, leader))
         expect(strip(page)).to_contain_text("No quorum")
         expect(page.locator('.timeline [data-kind="outage"]').first).to_contain_text(f"Member {leader.sid} has had no quorum for")
         judge_access(page)
@@ -98,14 +120,15 @@ def two_followers_die_under_an_open_console_of_the_leader(_, browser):
 
 
 def two_leaders_die_in_turn(_, browser):
-    with ensemble() as cluster:
+    with ensemble(CALM_LEADER_TIMEOUT) as cluster:
         first = cluster.leader()
+        let_ticks_pass(*cluster.members)
         first.kill()
         cluster.settle(60)
         second, [survivor] = cluster.leader(), cluster.followers()
-        wait_for("the survivor has the new leader's records", lambda: any(
-            run["member"] == second.sid and run["sightings"] for run in recorded(survivor)), 60)
-        death = kill(second, survivor)
+        wait_for("the survivor learns of the first death", lambda: any(
+            (it["member"], it["what"]) == (first.sid, "lost") for run in recorded(survivor) for it in run["sightings"]), 60)
+        death = end_quorum(second, survivor)
         return_ = start(cluster, first, second)
         entries = one_story(cluster, browser)
         story = [f"Member {first.sid} went down", f"Member {second.sid} took over from member {first.sid}",
@@ -116,9 +139,9 @@ def two_leaders_die_in_turn(_, browser):
 
 
 def an_outage_that_nobody_watched_outlives_the_restart_of_its_witness(_, browser):
-    with ensemble() as cluster:
+    with ensemble(CALM_LEADER_TIMEOUT) as cluster:
         leader, followers = cluster.leader(), cluster.followers()
-        deaths = [kill(it, leader) for it in followers]
+        deaths = [kill(followers[0], leader), end_quorum(followers[1], leader)]
         return_ = start(cluster, *followers)
 
         def has_the_end(member):
@@ -134,7 +157,7 @@ def an_outage_that_nobody_watched_outlives_the_restart_of_its_witness(_, browser
 
 
 def a_console_that_opens_late_has_the_true_times_and_says_what_it_cannot_know(_, browser):
-    with ensemble() as cluster:
+    with ensemble(CALM_LEADER_TIMEOUT) as cluster:
         leader, member = cluster.leader(), cluster.followers()[0]
         death = kill(member, leader)
         return_ = start(cluster, member)

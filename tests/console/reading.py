@@ -24,7 +24,8 @@ def every_link_of_the_manual_leads_to_its_section(_, browser):
         while topics := {it.split("/")[0] for it in links} - sections.keys():
             for topic in topics:
                 # A missing page comes in between, so that the previous one is not taken for this one.
-                go(page, "manual/none").wait_for_selector(".notice")
+                page.goto(f"{page.origin}#/manual/none")
+                page.wait_for_selector("main .notice")
                 go(page, f"manual/{topic}").wait_for_selector(".manual")
                 found, sections[topic], unlinked = page.evaluate(DRAWN)
                 assert not unlinked, (topic, unlinked)

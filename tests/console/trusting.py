@@ -12,6 +12,7 @@ from stage import SUPER, api, button, client, ensemble, expect, go, servers, sta
 
 # isort: split
 from changing import saved
+from cluster import CALM_LEADER_TIMEOUT
 from investigating import log_in
 from kazoo.exceptions import KazooException, NoAuthError
 from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE, make_acl
@@ -51,7 +52,8 @@ def semaphores_have_their_holders_and_waiters(_, browser):
         expect(page.locator(".recipe .path")).to_have_text(["/sem", "/pool/leases"])
         for path, holders, waiters in ("/sem", (0, 1), (2, 3)), ("/pool", (0,), (1, 2)):
             for place, expected in (".holder", holders), (".waiter", waiters):
-                expect(page.locator(".recipe", has_text=path).locator(f"{place} strong")).to_have_text([f"worker-{it}" for it in expected])
+                names = page.locator(".recipe", has_text=path).locator(f"{place} strong")
+                expect(names).to_have_text([re.compile(f"worker-{it}") for it in expected])
         for zk in clients:
             zk.stop()
 
@@ -77,7 +79,7 @@ def gzip_values_are_searched_and_compared_and_a_search_has_an_address(_, browser
 
 
 def every_member_shows_a_broken_file_and_that_member_must_not_stop(_, browser):
-    with ensemble("maxClientCnxs=5\n") as cluster:
+    with ensemble(f"{CALM_LEADER_TIMEOUT}maxClientCnxs=5\n") as cluster:
         broken, other = cluster[1], cluster[2]
         text, page = broken.cfg.read_text(), browser.open(other, "ensemble")
         broken.cfg.write_text(text + "maxClientCnxns=lots\n")

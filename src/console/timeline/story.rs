@@ -156,7 +156,7 @@ impl Story {
                     ("lost its leader", format!("Cause: {}.", cause.unwrap_or_default()))
                 }
                 (Kind::Down, _) if was_running => {
-                    ("was cut off", format!("It kept running, but member {by} lost contact with it."))
+                    ("was out of contact", format!("Its process did not end, but member {by} lost contact with it."))
                 }
                 (Kind::Down, _) if is_exact => ("went down", format!("Member {by} lost contact with it.")),
                 (Kind::Down, _) => {

@@ -104,10 +104,10 @@ fn a_member_that_is_cut_off_claims_no_outage_of_the_ensemble() {
     assert!(told(std::slice::from_ref(&alone)).contains(&"20 Member 1 has had no quorum for 980".to_owned()));
     assert_eq!(story(std::slice::from_ref(&alone)).unheard, ["2", "3"]);
     let others = [founder(2).sees(19.5, 1, What::Lost, true), founder(3)];
-    assert_eq!(told(&[&others[..], std::slice::from_ref(&alone)].concat()), ["19 Member 1 was cut off"]);
+    assert_eq!(told(&[&others[..], std::slice::from_ref(&alone)].concat()), ["19 Member 1 was out of contact"]);
     assert_eq!(
         told(&[&others[..], &[alone.enters(60.0, 1, 2)]].concat()),
-        ["19 Member 1 was cut off", "60 Member 1 joined"]
+        ["19 Member 1 was out of contact", "60 Member 1 joined"]
     );
 }
 
@@ -118,7 +118,10 @@ fn a_paused_leader_does_not_date_the_election_that_replaced_it() {
         founder(1).leaves(20.0).enters(20.3, 2, 3),
         founder(3).leaves(20.1).enters(20.2, 2, 3).sees(20.0, 2, What::Lost, true),
     ];
-    assert_eq!(told(&runs), ["20 Member 2 was cut off", "20 Member 3 took over from member 2", "90 Member 2 joined"]);
+    assert_eq!(
+        told(&runs),
+        ["20 Member 2 was out of contact", "20 Member 3 took over from member 2", "90 Member 2 joined"]
+    );
     assert_eq!(story(&runs).entries[1].detail, "Cause: it is gone. The change took 100 ms.");
 }
 
