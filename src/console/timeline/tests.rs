@@ -130,7 +130,7 @@ fn a_returning_member_does_not_date_the_election() {
     let returned = run(3, 50).enters(50.2, 1, 2);
     let (started, joined) = ("50 Member 3 started", "50 Member 3 joined");
     assert_eq!(told(&[founder(2), returned.clone()]), [started, joined]);
-    assert_eq!(told(&[returned]), [started, "by 50 Member 2 leads", joined]);
+    assert_eq!(told(&[returned]), ["50 Nothing earlier is known", started, "by 50 Member 2 leads", joined]);
 }
 
 #[test]
