@@ -407,3 +407,25 @@ tests:
             exp_annotations:
               summary: "The configuration files of bad1 have an error, or wait for a reload or a restart."
               runbook: ringkeeper help RingkeeperConfigurationNotInForce
+
+  # The refused client of `bad` moves to another member. `switched` goes from report mode to rules that refuse nothing.
+  - interval: 1m
+    input_series:
+      - {series: 'access_refusal_count{job="bad", instance="bad1"}', values: "0x4 0+20x3 60x6"}
+      - {series: 'access_refusal_count{job="bad", instance="bad2"}', values: "0x7 0+20x7"}
+      - {series: 'ringkeeper_access_enforced{job="bad", instance="bad1"}', values: "1x15"}
+      - {series: 'ringkeeper_access_enforced{job="bad", instance="bad2"}', values: "1x15"}
+      - {series: 'access_refusal_count{job="reporting", instance="reporting1"}', values: "0+20x15"}
+      - {series: 'ringkeeper_access_enforced{job="reporting", instance="reporting1"}', values: "0x15"}
+      - {series: 'access_refusal_count{job="burst", instance="burst1"}', values: "0x6 500x8"}
+      - {series: 'ringkeeper_access_enforced{job="burst", instance="burst1"}', values: "1x15"}
+      - {series: 'access_refusal_count{job="switched", instance="switched1"}', values: "0+20x10 200x4"}
+      - {series: 'ringkeeper_access_enforced{job="switched", instance="switched1"}', values: "0x10 1x4"}
+    alert_rule_test:
+      - alertname: RingkeeperAccessRefusals
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad}
+            exp_annotations:
+              summary: "The access rules of bad keep refusing requests. `ringkeeper access refusals` shows whose."
+              runbook: ringkeeper help RingkeeperAccessRefusals

@@ -242,6 +242,19 @@ groups:
           summary: "{{ $labels.instance }} cannot renew its Kerberos tickets for other members."
           runbook: ringkeeper help RingkeeperTicketRenewalFails
 
+      # The counter includes what report mode would refuse. `for` is longer than the range, so those never fire the alert, nor does one burst.
+      - alert: RingkeeperAccessRefusals
+        expr: |
+          sum by (job, namespace) (
+            (increase(access_refusal_count[3m]) > 0 or increase(access_refusal_count_total[3m]) > 0)
+            and on (job, namespace, instance) ringkeeper_access_enforced == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The access rules of {{ $labels.job }} keep refusing requests. `ringkeeper access refusals` shows whose."
+          runbook: ringkeeper help RingkeeperAccessRefusals
+
       - alert: RingkeeperConfigurationNotInForce
         expr: ringkeeper_configuration_not_in_force > 0
         for: 15m

@@ -117,6 +117,8 @@ pub struct ShardReport {
     pub tls_handshakes: u64,
     /// TLS handshakes that failed, and certificates that were refused, since the last `srst`.
     pub auth_failed: u64,
+    /// There is an access file, and its mode is `enforce`.
+    pub enforces_access_rules: bool,
     /// Data watches plus child watches.
     pub watch_count: u64,
     /// Memory that clients take: buffers, waiting requests, watches, identities.

@@ -47,6 +47,7 @@ impl Shard {
             outstanding_count: self.clients.outstanding.requests as u64,
             connection_drop_probability: self.gate.bucket.lock().drop_probability(),
             auth_failed: self.counters.stats.auth_failed,
+            enforces_access_rules: self.clients.access.enforcer.as_ref().is_some_and(|it| it.enforced().is_some()),
             watch_count: self.clients.watches.watch_count() as u64,
             client_memory_bytes: (self.clients.memory() + self.committed.listings.memory()) as u64,
             client_turn_nanos_max: self.clients.budget.turn_cost_max(),
