@@ -6,7 +6,7 @@ use std::iter::successors;
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
-use ringkeeper_remote::evidence::{Evidence, Row, Rules, Znode};
+use ringkeeper_remote::evidence::{Evidence, Live, Row, Rules, Znode};
 use ringkeeper_state::access::{AccessRules, Action, Port, Refusal};
 use ringkeeper_state::tree::acl::{SUPER, permits};
 use ringkeeper_state::tree::auth::AuthRules;
@@ -15,8 +15,8 @@ use ringkeeper_wire::base::{Id, Perms, path};
 
 use crate::access::Recording;
 use crate::refusals::{Tables, path_rows};
-use crate::{Control, Failure};
-use crate::{compute, forbidden};
+use crate::visibility::{Visibility, prefix};
+use crate::{Control, Failure, compute, forbidden, live_evidence};
 
 /// The bounds of `Evidence::znodes`: their depth, their number, and the children of each.
 const DEPTH_MAX: usize = 5;
@@ -27,7 +27,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// The shard describes this many znodes in one turn.
 const ZNODES_PER_TURN: usize = 16;
 
-fn identity(id: &Id) -> (String, String) {
+pub(crate) fn identity(id: &Id) -> (String, String) {
     (id.scheme.to_string(), id.id.to_string())
 }
 
@@ -38,7 +38,7 @@ fn rules_of(rules: &AccessRules) -> Rules {
     Rules { users: rules.users().cloned(), subtrees: subtrees.collect() }
 }
 
-fn row_of(refusal: &Refusal) -> Row {
+pub(crate) fn row_of(refusal: &Refusal) -> Row {
     Row {
         identities: refusal.ids.iter().map(identity).collect(),
         address: refusal.address,
@@ -51,9 +51,10 @@ fn row_of(refusal: &Refusal) -> Row {
     }
 }
 
-fn evidence_of(tables: &Tables) -> Evidence {
+fn evidence_of(tables: &Tables, live: Live) -> Evidence {
     let now = ringkeeper_sys::clock::now().wall.0;
-    let mut evidence = Evidence { observed_ms: u64::MAX, unchanged_ms: u64::MAX, ..Evidence::default() };
+    let mut evidence =
+        Evidence { observed_ms: u64::MAX, unchanged_ms: u64::MAX, live: Some(live), ..Evidence::default() };
     evidence.present = tables.present.as_ref().map(|it| rules_of(&it.rules));
     evidence.candidate = tables.candidate.as_ref().map(|it| rules_of(&it.rules));
     for file in [&tables.present, &tables.candidate] {
@@ -72,14 +73,33 @@ fn evidence_of(tables: &Tables) -> Evidence {
 fn has_hashes(evidence: &Evidence) -> bool {
     let files = || evidence.present.iter().chain(&evidence.candidate);
     let in_rules = files().flat_map(|it| it.subtrees.values()).flatten().map(|(identity, _)| identity);
+    let of_rows = evidence.all_rows().flat_map(|it| &it.identities);
+    let of_clients = evidence.clients().flat_map(|it| &it.identities);
     files().any(|it| it.users.as_ref().is_some_and(|users| !users.is_empty()))
-        || in_rules.chain(evidence.rows.iter().flat_map(|it| &it.identities)).any(|(scheme, _)| scheme == "digest")
+        || in_rules.chain(of_rows).chain(of_clients).any(|(scheme, _)| scheme == "digest")
 }
 
-/// The recorded paths and their ancestors. The shallowest come first, because they matter most.
+fn paths_in(evidence: &Evidence) -> impl Iterator<Item = &str> {
+    let of_rows = evidence.all_rows().flat_map(|row| &row.paths).map(|it| &it.path);
+    of_rows.chain(evidence.clients().flat_map(|it| &it.ephemerals)).map(String::as_str)
+}
+
+/// Removes the paths that the caller may not see, and notes that they are missing.
+fn hide_paths(evidence: &mut Evidence, visibility: &Visibility) {
+    let live = evidence.live.get_or_insert_default();
+    for row in evidence.rows.iter_mut().chain(&mut live.ephemerals).chain(&mut live.watches) {
+        let hidden = row.paths.extract_if(.., |it| !visibility.shows(&it.path));
+        row.count_without_path += hidden.map(|it| it.count).sum::<u64>();
+    }
+    for client in &mut live.clients {
+        live.is_incomplete |= client.ephemerals.extract_if(.., |it| !visibility.shows(it)).count() > 0;
+    }
+}
+
+/// The paths and their ancestors. The shallowest come first, because they matter most.
 fn paths_to_describe(evidence: &Evidence) -> Vec<String> {
-    let paths = evidence.rows.iter().flat_map(|row| &row.paths).map(|it| it.path.as_str());
-    let ancestors = paths.flat_map(|it| successors(Some(it), |it| path::parent(it))).filter(|it| path::is_valid(it));
+    let ancestors =
+        paths_in(evidence).flat_map(|it| successors(Some(it), |it| path::parent(it))).filter(|it| path::is_valid(it));
     let by_depth = ancestors.map(|it| (it.matches('/').count(), it)).filter(|(depth, _)| *depth <= DEPTH_MAX);
     BTreeSet::from_iter(by_depth).into_iter().take(ZNODES_MAX).map(|(_, it)| it.to_owned()).collect()
 }
@@ -100,11 +120,12 @@ pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Resu
     if !access.allows_everywhere(Action::Read) {
         return Err(forbidden("the access rules do not let you read every listed subtree: log in as the super user"));
     }
+    let live = live_evidence::collect(&control).await?;
     let tables = Tables::of(&control).await?;
-    let (mut evidence, paths) = compute(move || {
-        let evidence = evidence_of(&tables);
-        let paths = paths_to_describe(&evidence);
-        (evidence, paths)
+    let (mut evidence, prefixes) = compute(move || {
+        let evidence = evidence_of(&tables, live);
+        let prefixes = paths_in(&evidence).map(|it| prefix(it).to_owned()).collect();
+        (evidence, prefixes)
     })
     .await;
     // The access file is not in the data directory, so the admin key is not enough.
@@ -112,6 +133,13 @@ pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Resu
     if has_hashes(&evidence) && !is_super {
         return Err(forbidden("the suggested rules would contain password hashes: log in as the super user"));
     }
+    let visibility = control.visibility(&access, prefixes).await?;
+    let (mut evidence, paths) = compute(move || {
+        hide_paths(&mut evidence, &visibility);
+        let paths = paths_to_describe(&evidence);
+        (evidence, paths)
+    })
+    .await;
     for batch in paths.chunks(ZNODES_PER_TURN).map(<[String]>::to_vec) {
         let (caller, auth) = (access.ids.clone(), control.auth.clone());
         let described = control.machines.shard(move |shard, _, _| {

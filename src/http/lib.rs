@@ -17,7 +17,7 @@
 //!
 //!   monitoring: probes, scrape, slow, znode_limits
 //!   backups:    backup, backup_source, transactions, forgetting, pace, rate_limit
-//!   commands:   member, admin_ports, handover, rejoin, end_session, refusals, evidence, placement
+//!   commands:   member, admin_ports, handover, rejoin, end_session, refusals, evidence, live_evidence, placement
 //!   Apache's formatting of JSON: jackson
 //! ```
 //!
@@ -41,6 +41,7 @@ mod forgetting;
 mod handover;
 mod jackson;
 mod listener;
+mod live_evidence;
 mod machines;
 mod member;
 mod operator;

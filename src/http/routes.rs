@@ -48,7 +48,7 @@ pub static ROUTES: &[Route] = &[
     admin("POST", "/placement/trial", || axum::routing::post(crate::placement::trial), "for `ringkeeper tune --search`: moves the threads for ?ms=N milliseconds, after which they return by themselves; needs an operator"),
     admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage"),
     admin("GET", "/access/refusals", || get(crate::refusals::from_cli), "for `ringkeeper access refusals`: the clients that this server's access rules have refused, or would refuse in report mode; needs an operator"),
-    admin("GET", "/access/evidence", || get(crate::evidence::show), "for `ringkeeper access suggest`: this server's access rules and all that it has recorded; needs an operator, and the super user if that includes password hashes"),
+    admin("GET", "/access/evidence", || get(crate::evidence::show), "for `ringkeeper access suggest`: this server's access rules, all that it has recorded, and its clients' ephemerals and watches; needs an operator, and the super user if that includes password hashes"),
     admin("GET", "/backup/source", || get(backup_source::show), "for `ringkeeper backup`: this server's role and zxid, and the admin ports of the other members; needs an operator"),
     admin("POST", "/backup/room", || axum::routing::post(backup_source::free_disk_space), "for `ringkeeper backup restore`: purges old files until a backup of ?bytes=N fits the disk; needs an operator"),
     admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions after ?after=ZXID; needs an operator"),

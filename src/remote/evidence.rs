@@ -19,8 +19,44 @@ pub struct Evidence {
     /// How long the member has been recording refusals. `unchanged_ms` is the time since its rules last changed.
     pub observed_ms: u64,
     pub unchanged_ms: u64,
-    /// The ancestors of the recorded paths, near the top of the tree. `None` if the znode does not exist now.
+    /// The ancestors of the paths in this answer, near the top of the tree. `None` if the znode does not exist now.
     pub znodes: BTreeMap<String, Option<Znode>>,
+    /// `None` from a member of 0.7.0. Release 0.9.0 deletes this fallback.
+    pub live: Option<Live>,
+}
+
+impl Evidence {
+    /// The recorded rows, and those of `live`.
+    pub fn all_rows(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().chain(self.live.iter().flat_map(|it| it.ephemerals.iter().chain(&it.watches)))
+    }
+
+    pub fn clients(&self) -> impl Iterator<Item = &Client> {
+        self.live.iter().flat_map(|it| &it.clients)
+    }
+}
+
+/// What a member's clients hold at the moment. The super user's sessions are left out.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Live {
+    pub clients: Vec<Client>,
+    /// The refusals that the clients would get if they created their ephemeral znodes again.
+    pub ephemerals: Vec<Row>,
+    /// The refusals that the events of their watches would get.
+    pub watches: Vec<Row>,
+    /// Something is left out, because there was too much of it, or because the caller may not see it.
+    pub is_incomplete: bool,
+}
+
+/// The connected sessions that have the same address and identities.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Client {
+    pub identities: Vec<Identity>,
+    pub address: IpAddr,
+    /// Each session was opened while the member recorded, and has not reconnected since.
+    pub is_start_seen: bool,
+    /// Their ephemeral znodes, also where the rules allow them. Only a few children of one parent are listed.
+    pub ephemerals: Vec<String>,
 }
 
 /// A scheme and an id.

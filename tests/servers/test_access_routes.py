@@ -297,7 +297,7 @@ def test_a_candidate_is_tried_beside_the_enforced_rules_and_the_suggestion_allow
     assert "log in as" in desk.run("access", "suggest", env=login("ops"), code=1).lower()
 
     suggested = re.sub("The file has .*\n", "", desk.run("access", "suggest", env=SUPER))
-    assert 'The present rules have refused "digest:shop" here' in suggested and "/lock" not in suggested
+    assert 'The present rules refuse "digest:shop" here' in suggested and "/lock" not in suggested
     install("accessCandidateFile", suggested)
     assert "would refuse nothing so far" in desk.run("access", "refusals", env=SUPER)
     install("accessFile", suggested)

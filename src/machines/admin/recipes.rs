@@ -114,7 +114,7 @@ pub fn recognise_seat(path: &str) -> Option<Recipe> {
 }
 
 /// Splits a name into its ten-digit sequence number and the text before that number.
-fn split_sequence_number(name: &str) -> Option<(u32, &str)> {
+pub fn split_sequence_number(name: &str) -> Option<(u32, &str)> {
     let (stem, digits) = name.split_at_checked(name.len().checked_sub(10)?)?;
     Some((digits.parse().ok().filter(|_| !digits.starts_with('+'))?, stem))
 }

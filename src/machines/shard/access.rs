@@ -17,6 +17,8 @@ pub(crate) struct Access {
     pub enforcer: Option<Arc<Enforcer>>,
     /// The connections whose requests wait for a late login, each with the end of its wait.
     pub awaiting_login: BTreeMap<ConnId, Instant>,
+    /// By slot: whether the connection has opened its session since the recording of refusals began.
+    seen_starts: Vec<bool>,
     log_throttle: Throttle,
     /// Refusals since the last log line.
     unlogged_refusals: u64,
@@ -28,6 +30,7 @@ impl Default for Access {
         Access {
             enforcer: None,
             awaiting_login: BTreeMap::new(),
+            seen_starts: Vec::new(),
             log_throttle: Throttle::new(6, 60_000),
             unlogged_refusals: 0,
         }
@@ -40,6 +43,19 @@ pub(crate) fn requester<'a>(ids: &'a [Id], peer: &SocketAddr) -> Requester<'a> {
 }
 
 impl Access {
+    /// Notes that a connection has got a new session, or has resumed one.
+    pub(crate) fn on_session(&mut self, conn: ConnId, is_new: bool) {
+        if self.enforcer.is_some() {
+            let slot = conn.slot as usize;
+            self.seen_starts.resize(self.seen_starts.len().max(slot + 1), false);
+            self.seen_starts[slot] = is_new;
+        }
+    }
+
+    pub(crate) fn is_start_seen(&self, conn: ConnId) -> bool {
+        self.seen_starts.get(conn.slot as usize) == Some(&true)
+    }
+
     /// Whether the client may get an event of `path`.
     #[inline]
     pub(crate) fn allows_event(&self, c: &Conn, path: &str) -> bool {
@@ -113,6 +129,10 @@ impl Shard {
     pub fn load_access_rules(&mut self, rules: [Option<Arc<AccessRules>>; 2], mode: AccessMode, now: Instant) {
         let (access, Settings { auth, enforced_schemes, .. }) = (&mut self.clients.access, &self.settings);
         access.log_refusals(&mut self.counters.metrics, now);
+        // An additional file begins with no records.
+        if rules.iter().flatten().count() > access.enforcer.as_ref().map_or(0, |it| it.files().count()) {
+            access.seen_starts.clear();
+        }
         let exists = |path: &str| self.committed.tree.get(path).is_some();
         access.enforcer =
             Enforcer::new(rules, mode, access.enforcer.as_deref(), auth, enforced_schemes, &exists).map(Arc::new);

@@ -61,6 +61,7 @@ pub use logins::tls::SecureNews;
 use reads::barrier::Barriers;
 pub use reports::console::{ChangeInfo, ClientInfo, Samples, WatchInfo};
 use reports::counters::Counters;
+pub use reports::evidence::SessionHolder;
 pub use reports::lists::{ListCursor, ListSlice, Lists};
 pub use reports::words::ListOrder;
 use ringkeeper_auth::sasl::TicketOrder;

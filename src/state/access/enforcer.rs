@@ -97,6 +97,13 @@ impl Enforcer {
         (present.is_some() || candidate.is_some()).then(|| Enforcer { present, mode, candidate, auth: auth.clone() })
     }
 
+    /// The same rules and mode with empty tables, to judge requests that no client has sent.
+    pub fn without_records(&self) -> Enforcer {
+        let empty = |it: &Arc<Recorded>| Arc::new(Recorded { rules: it.rules.clone(), refusals: Mutex::default() });
+        let (present, candidate) = (self.present.as_ref().map(empty), self.candidate.as_ref().map(empty));
+        Enforcer { present, mode: self.mode, candidate, auth: self.auth.clone() }
+    }
+
     /// The rules that really refuse requests.
     #[inline]
     pub fn enforced(&self) -> Option<&AccessRules> {

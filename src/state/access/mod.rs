@@ -19,7 +19,7 @@ use std::net::IpAddr;
 pub use actions::Action;
 pub use enforcer::{AccessMode, Enforcer, Recorded};
 pub use paths::{PATHS_MAX, RefusedPath};
-pub use refusals::{Port, Refusal, RefusalTable};
+pub use refusals::{Port, Refusal, RefusalTable, kept_ids};
 use ringkeeper_wire::base::Id;
 pub use rules::{AccessRules, Denial};
 

@@ -261,7 +261,8 @@ fn identity(requester: &Requester<'_>, auth: &AuthRules) -> String {
     }
 }
 
-fn kept_ids(requester: &Requester<'_>, auth: &AuthRules) -> Vec<Id> {
+/// The identities that a row keeps of this client. See [`Refusal::ids`].
+pub fn kept_ids(requester: &Requester<'_>, auth: &AuthRules) -> Vec<Id> {
     let mut bytes = 0;
     let fits = |id: &&Id| {
         bytes += size_of::<Id>() + id.id.len();

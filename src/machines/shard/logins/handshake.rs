@@ -174,6 +174,7 @@ impl HandshakeHandler<'_> {
         let read_only = self.read_only_field(omits_read_only);
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         let is_new = c.session == SessionId::NONE;
+        self.clients.access.on_session(conn, is_new);
         debug_assert!(c.queue.is_empty(), "no request is taken before the session is granted");
         c.phase = Phase::Live;
         if reads != ReadMode::Local {

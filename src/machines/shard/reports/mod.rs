@@ -2,6 +2,7 @@
 
 pub(super) mod console;
 pub(super) mod counters;
+pub(super) mod evidence;
 pub(super) mod lists;
 pub(super) mod refusals;
 pub(super) mod report;

@@ -8,19 +8,17 @@ use ringkeeper_wire::base::Acl;
 
 use super::grants::Suggestion;
 use super::uses::display;
-use crate::shell::text::{sanitize, span};
+use super::warning::Warning;
+use crate::shell::text::span;
 
-/// `missing` has a sentence for each member whose requests are unknown. Only these sentences need sanitizing, because
-/// the names in the suggestion's remarks and warnings are already quoted.
-pub(super) fn text(suggestion: &Suggestion, evidence: &Evidence, missing: &[String]) -> String {
+pub(super) fn text(suggestion: &Suggestion, evidence: &Evidence) -> String {
     let [observed, unchanged] = [evidence.observed_ms, evidence.unchanged_ms].map(|it| span(Duration::from_millis(it)));
     let mut lines = vec![
         "# Suggested by `ringkeeper access suggest`. It contains password hashes, so let only the server's user read it.".to_owned(),
         format!("# All members have observed for {observed}, and for {unchanged} since their rules last changed."),
         "# Work that did not run in that time, such as a nightly job, may not be allowed.".to_owned(),
     ];
-    lines.extend(missing.iter().map(|it| format!("# WARNING: {} Its clients may not be allowed.", sanitize(it, ""))));
-    lines.extend(suggestion.warnings.iter().map(|it| format!("# WARNING: {it}")));
+    lines.extend(suggestion.warnings.iter().map(Warning::to_string));
     if let Some(users) = &suggestion.users {
         lines.push("\n[users]".to_owned());
         lines.extend(users.iter().map(|(name, hash)| format!("{} = {}", write::quoted(name), write::quoted(hash))));
@@ -29,7 +27,7 @@ pub(super) fn text(suggestion: &Suggestion, evidence: &Evidence, missing: &[Stri
     for (path, rule) in &suggestion.rules {
         let mut entries = Vec::new();
         lines.extend(rule.remarks.iter().map(|it| format!("# {it}")));
-        lines.extend(rule.warnings.iter().map(|it| format!("# WARNING: {it}")));
+        lines.extend(rule.warnings.iter().map(Warning::to_string));
         for (id, perms) in &rule.entries {
             match write::entry(&Acl { perms: *perms, id: id.clone() }, suggestion.users.as_ref()) {
                 Some(entry) => entries.push(write::quoted(&entry)),

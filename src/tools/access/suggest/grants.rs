@@ -15,6 +15,8 @@ use ringkeeper_wire::base::{Acl, Id, Perms, path};
 
 use super::subtrees::{Chooser, is_at_or_below};
 use super::uses::{Use, Uses, display, list_some};
+use super::warning::Warning;
+use super::{contests, gaps, teams};
 
 #[derive(Default)]
 pub(super) struct Rule {
@@ -22,19 +24,19 @@ pub(super) struct Rule {
     pub entries: BTreeMap<Id, i32>,
     /// Comments that need no decision.
     pub remarks: BTreeSet<String>,
-    pub warnings: BTreeSet<String>,
+    pub warnings: BTreeSet<Warning>,
 }
 
 pub(super) struct Suggestion {
     pub users: Option<BTreeMap<String, String>>,
     pub rules: BTreeMap<String, Rule>,
     /// The warnings that concern no single rule.
-    pub warnings: BTreeSet<String>,
+    pub warnings: BTreeSet<Warning>,
 }
 
 impl Suggestion {
-    pub(super) fn warning_count(&self) -> usize {
-        self.warnings.len() + self.rules.values().map(|it| it.warnings.len()).sum::<usize>()
+    pub(super) fn all_warnings(&self) -> impl Iterator<Item = &Warning> {
+        self.warnings.iter().chain(self.rules.values().flat_map(|it| &it.warnings))
     }
 
     pub(super) fn access_rules(&self) -> AccessRules {
@@ -58,7 +60,7 @@ fn ancestors_and_self(path: &str) -> impl Iterator<Item = &str> {
     successors(Some(path), |it| path::parent(it))
 }
 
-fn requester(id: &Id) -> Requester<'_> {
+pub(super) fn requester(id: &Id) -> Requester<'_> {
     let address = Some(id).filter(|id| id.scheme == "ip").and_then(|id| id.id.parse::<IpAddr>().ok());
     Requester { ids: std::slice::from_ref(id), address: address.unwrap_or(Ipv4Addr::BROADCAST.into()) }
 }
@@ -75,6 +77,13 @@ pub(super) fn suggest(evidence: &Evidence) -> Suggestion {
     let mut uses = Uses::of(evidence, builder.suggestion.users.as_ref());
     builder.suggestion.warnings.append(&mut uses.warnings);
     let listed = Vec::from_iter(builder.kept.keys().cloned());
+    let contests = contests::find(&uses);
+    contests::mark(&contests, &mut uses.by_identity);
+    // The subtrees of the single identities show who forms a team. The rules follow from their shared uses.
+    let chooser = Chooser::new(&uses.by_identity, listed.iter().map(String::as_str), &evidence.znodes);
+    let teams = teams::find(&contests, &uses.by_identity, &chooser);
+    let teams = teams::share(teams, &mut uses.by_identity, |path| builder.is_decided(path));
+    teams.iter().for_each(|team| builder.warn_of_team(team));
     let chooser = Chooser::new(&uses.by_identity, listed.iter().map(String::as_str), &evidence.znodes);
     let tops = BTreeMap::from_iter(uses.by_identity.keys().map(|id| (id, chooser.subtrees_of(id))));
     tops.values().flatten().for_each(|top| _ = builder.rule(top));
@@ -89,14 +98,22 @@ pub(super) fn suggest(evidence: &Evidence) -> Suggestion {
     }
     builder.allow(&needs);
     for (id, all) in &uses.by_identity {
-        tops[id].iter().for_each(|top| builder.complete_if_owner(id, top, &uses.by_identity));
+        for top in &tops[id] {
+            builder.complete_if_owner(id, top, &uses.by_identity);
+            builder.complete_inner_rules(id, top, &uses.by_identity);
+        }
         builder.warn_of_containers(id, all);
     }
     builder.allow_unanswered(parent_creates);
     for (id, all) in &uses.by_identity {
-        tops[id].iter().for_each(|top| builder.warn_of_reach(id, top, all, &chooser));
+        for top in &tops[id] {
+            builder.warn_of_reach(id, top, all, &chooser);
+            builder.warn_of_partial_rights(id, top, all);
+        }
     }
     builder.warn_of_open_rules();
+    let gaps = gaps::find(&builder.suggestion, evidence, &uses, &contests);
+    builder.suggestion.warnings.extend(gaps);
     builder.suggestion
 }
 
@@ -123,6 +140,22 @@ impl<'a> Builder<'a> {
     /// The innermost kept rule that covers `path`.
     fn kept_rule(&self, path: &str) -> Option<(&String, &Entries)> {
         ancestors_and_self(path).find_map(|it| self.kept.get_key_value(it))
+    }
+
+    /// Whether the operator has already said who may use `path`, or has left it open to all.
+    fn is_decided(&self, path: &str) -> bool {
+        self.kept_rule(path).is_none_or(|(top, entries)| top != "/" && !entries.is_empty())
+    }
+
+    /// The paths of the rules below `top`.
+    fn inner_rules(&self, top: &str) -> Vec<String> {
+        let prefix = format!("{top}/");
+        let below = self.suggestion.rules.range(prefix.clone()..).map(|(path, _)| path);
+        below.take_while(|path| path.starts_with(&prefix)).cloned().collect()
+    }
+
+    fn has_all(&self, id: &Id, top: &str) -> bool {
+        self.suggestion.rules.get(top).is_some_and(|rule| rule.entries.get(id) == Some(&Perms::ALL))
     }
 
     /// The rule of `path`, which is added if it is new. `None` where no kept rule restricts anybody, because a new rule
@@ -152,9 +185,9 @@ impl<'a> Builder<'a> {
         self.close_children(top);
         let (name, verb) = (display(id), action.name());
         if let Some(rule) = self.rule(top).filter(|_| action != Action::Create || top == "/") {
-            rule.warnings.insert(format!(
+            rule.warnings.insert(Warning::wide(format!(
                 "{name} needs an entry here for the operation {verb}. It also counts for each child without a rule of its own."
-            ));
+            )));
         }
         Some(Use { action, ..it.clone() })
     }
@@ -182,9 +215,9 @@ impl<'a> Builder<'a> {
                 }
                 let (name, znode) = (display(id), quoted(path));
                 self.rule(top).into_iter().for_each(|rule| {
-                    rule.warnings.insert(format!(
+                    rule.warnings.insert(Warning::wide(format!(
                         "{name} only reads here. It gets the permission c, because Curator creates {znode} when it is missing."
-                    ));
+                    )));
                 });
                 creates.push(Use { path: path.to_owned(), action: Action::Create, ..it.clone() });
             }
@@ -217,10 +250,8 @@ impl<'a> Builder<'a> {
                 Action::Exists | Action::ReadAcl if it.is_subtree => Action::Read,
                 action => action,
             };
-            let prefix = format!("{}/", it.path);
-            let below = self.suggestion.rules.range(prefix.clone()..).map(|(path, _)| path);
-            let below = below.take_while(|path| it.is_subtree && path.starts_with(&prefix));
-            let carved_out = below.filter(|path| self.kept_rule(path) == self.kept_rule(&it.path));
+            let below = if it.is_subtree { self.inner_rules(&it.path) } else { Vec::new() };
+            let carved_out = below.iter().filter(|path| self.kept_rule(path) == self.kept_rule(&it.path));
             requests.extend(carved_out.chain([&it.path]).map(|path| (*id, action, path.clone(), it.was_enforced)));
         }
         // A recursive removal may need several rules, and each round finds one of them.
@@ -260,16 +291,18 @@ impl<'a> Builder<'a> {
             if action == Action::ReadAcl { Perms::READ } else { action.permissions() };
         let name = display(id);
         if top == "/" {
-            rule.warnings.insert(format!(
+            rule.warnings.insert(Warning::wide(format!(
                 "{name} gets a permission on /, and so in every subtree that has no rule, now or later."
-            ));
+            )));
         } else if has_other_owner {
-            rule.warnings.insert(format!("{name} gets a permission in a subtree that your rules give to others."));
+            rule.warnings.insert(Warning::wide(format!(
+                "{name} gets a permission in a subtree that your rules give to others."
+            )));
         }
         if was_enforced {
-            rule.warnings.insert(format!(
-                "The present rules have refused {name} here. Keep its entry only if that was a mistake."
-            ));
+            rule.warnings.insert(Warning::wide(format!(
+                "The present rules refuse {name} here. Keep its entry only if that was a mistake."
+            )));
         }
     }
 
@@ -295,9 +328,53 @@ impl<'a> Builder<'a> {
         let is_owner = own.iter().any(changes_children)
             || own.iter().any(creates_top) && is_only_writer()
             || !own.is_empty() && is_alone();
-        let is_decided = self.kept_rule(top).is_none_or(|(path, entries)| path != "/" && !entries.is_empty());
-        if is_owner && !is_decided && !own.iter().any(|it| it.was_enforced) {
+        if is_owner && !self.is_decided(top) && !own.iter().any(|it| it.was_enforced) {
             self.rule(top).into_iter().for_each(|rule| _ = rule.entries.insert(id.clone(), Perms::ALL));
+        }
+    }
+
+    /// Another client's rule inside an application's own subtree, such as that of a shared lock, must not take away the
+    /// permissions for the znodes that the application creates there.
+    fn complete_inner_rules(&mut self, id: &Id, top: &str, uses: &BTreeMap<Id, Vec<Use>>) {
+        let inner_rules = if self.has_all(id, top) { self.inner_rules(top) } else { Vec::new() };
+        for inner in inner_rules {
+            let is_child = |it: &Use| path::parent(&it.path) == Some(&inner) || it.is_subtree && it.path == inner;
+            if uses[id].iter().any(|it| it.is_write() && is_child(it)) {
+                self.complete_if_owner(id, &inner, uses);
+            }
+        }
+    }
+
+    fn warn_of_team(&mut self, team: &teams::Team<'_>) {
+        self.suggestion.warnings.insert(Warning::wide(format!(
+            "{} contend in the election {}, so each gets what the others have used in {}. If they are different \
+             applications, remove those entries.",
+            list_some(team.members.iter().map(display).collect()),
+            quoted(team.election),
+            quoted(team.home)
+        )));
+    }
+
+    /// Warns where a client that may own a subtree lacks permissions: it writes there, or the rule was carved out of its
+    /// own subtree for mere readers.
+    fn warn_of_partial_rights(&mut self, id: &Id, top: &str, uses: &[Use]) {
+        let rules = &self.suggestion.rules;
+        let written = uses.iter().filter(|it| it.is_write() && is_at_or_below(&it.path, top));
+        let written = written.filter_map(|it| ancestors_and_self(&it.path).find(|it| rules.contains_key(*it)));
+        let mut partial = BTreeSet::from_iter(written.map(str::to_owned));
+        if self.has_all(id, top) {
+            let is_only_read = |it: &String| rules[it].entries.values().max() == Some(&Perms::READ);
+            partial.extend(self.inner_rules(top).into_iter().filter(|it| is_only_read(it) && !self.is_decided(it)));
+        }
+        for path in partial.iter().filter(|it| is_at_or_below(it, top)) {
+            let rule = self.suggestion.rules.get_mut(path).expect("found above");
+            if rule.entries.get(id) != Some(&Perms::ALL) {
+                rule.warnings.insert(Warning::narrow(format!(
+                    "{} gets only the permissions here that it has asked for so far, and may need more at a restart or a \
+                     failover. If this subtree is its own, give it cdrwa.",
+                    display(id)
+                )));
+            }
         }
     }
 
@@ -314,12 +391,14 @@ impl<'a> Builder<'a> {
         if !foreign.is_empty() {
             let children = list_some(foreign.iter().map(|it| quoted(it)).collect());
             let usage = if chooser.is_merged(id, top) { "may not have used" } else { "has not used" };
-            rule.warnings.insert(format!("This rule also opens znodes to {name} that it {usage}: {children}."));
+            rule.warnings
+                .insert(Warning::wide(format!("This rule also opens znodes to {name} that it {usage}: {children}.")));
         }
         let mut actions = uses.iter().filter(|it| is_at_or_below(&it.path, top)).map(|it| it.action);
         if rule.entries.len() > 1 && actions.all(|it| matches!(it, Action::Exists | Action::ReadAcl)) {
-            rule.warnings
-                .insert(format!("{name} has read no value here, but its entry lets it read those of the others."));
+            rule.warnings.insert(Warning::wide(format!(
+                "{name} has read no value here, but its entry lets it read those of the others."
+            )));
         }
     }
 
@@ -333,11 +412,11 @@ impl<'a> Builder<'a> {
             };
             let rule = self.suggestion.rules.get_mut(top).expect("found above");
             if rule.entries.get(id).is_none_or(|perms| perms & Perms::CREATE == 0) {
-                rule.warnings.insert(format!(
+                rule.warnings.insert(Warning::narrow(format!(
                     "{} is a container or TTL znode, and {} cannot create it again. Give that znode a persistent child.",
                     quoted(path),
                     display(id)
-                ));
+                )));
             }
         }
     }
@@ -347,13 +426,14 @@ impl<'a> Builder<'a> {
         let anyone = Id::new("world", "anyone");
         for (path, rule) in &mut self.suggestion.rules {
             if let Some(perms) = rule.entries.get(&anyone) {
-                rule.warnings.insert(format!(
+                rule.warnings.insert(Warning::wide(format!(
                     "Everybody has the permissions {} here, as in your rules.",
                     Perms::letters(*perms)
-                ));
+                )));
             }
             if path == "/" && self.kept.get("/").is_some_and(|kept| kept.keys().any(|id| *id != anyone)) {
-                rule.warnings.insert("Your entries on / count in every subtree that has no rule.".to_owned());
+                rule.warnings
+                    .insert(Warning::wide("Your entries on / count in every subtree that has no rule.".to_owned()));
             }
         }
     }

@@ -1,22 +1,30 @@
 //! `ringkeeper access suggest` prints an access file that keeps the current rules, and also allows the refused requests
-//! that the members have recorded.
+//! that the members have recorded, and the ephemerals and watches that their clients hold.
 //!
 //! - `uses.rs` turns the members' records into the paths that each identity has used.
+//! - `contests.rs` finds their locks and elections.
+//! - `teams.rs` lets the instances of one application share their uses.
 //! - `subtrees.rs` chooses the subtrees that get a rule.
 //! - `grants.rs` builds the rules, with warnings about what a person must decide.
+//! - `gaps.rs` warns where the finished rules may be too narrow.
 //! - `file.rs` formats them as an access file.
 
+mod contests;
 mod file;
+mod gaps;
 mod grants;
 mod subtrees;
+mod teams;
 #[cfg(test)]
 mod tests;
 mod uses;
+mod warning;
 
 use ringkeeper_config::access::FILE_BYTES_MAX;
 use ringkeeper_remote::codes::{Code, Coded};
 use ringkeeper_remote::evidence::Evidence;
 
+use self::warning::{Risk, Warning};
 use super::{Answers, Members, fail, member_name, unwritten};
 use crate::error::Outcome;
 use crate::shell::output::{Format, Output, note};
@@ -32,21 +40,42 @@ pub(super) struct SuggestArgs {
 
 pub(super) fn suggest(args: &SuggestArgs) -> Outcome {
     let answers = args.members.ask("/access/evidence").map_err(|why| fail(2, &why))?;
+    let of_members = Vec::from_iter(without_live_evidence(&answers));
     let (evidence, missing) = combine(answers).map_err(|why| fail(1, &sanitize(&why, "")))?;
-    let suggestion = grants::suggest(&evidence);
-    let text = file::text(&suggestion, &evidence, &missing);
+    let mut suggestion = grants::suggest(&evidence);
+    let of_missing = missing.iter().map(|it| format!("{} Its clients may not be allowed.", sanitize(it, "")));
+    suggestion.warnings.extend(of_missing.chain(of_members).map(Warning::narrow));
+    let text = file::text(&suggestion, &evidence);
     if text.len() > FILE_BYTES_MAX {
         let why = "the suggested rules are too large for an access file. Write rules for larger subtrees by hand";
         return Err(fail(1, why));
     }
     Output::new(Some(Format::Table)).line(text.trim_end()).map_err(unwritten)?;
-    if let count @ 1.. = suggestion.warning_count() {
-        note(&format!("The file has {}. Read each before you enforce it.", plural(count, "warning")));
+    if let count @ 1.. = suggestion.all_warnings().count() {
+        let [narrow, wide] =
+            [Risk::TooNarrow, Risk::TooWide].map(|risk| suggestion.all_warnings().filter(|it| it.0 == risk).count());
+        note(&format!(
+            "The file has {}: {narrow} that it may be too narrow, and {wide} that it may be too wide. Read each before you \
+             enforce it.",
+            plural(count, "warning")
+        ));
     }
     match missing.is_empty() {
         true => Ok(()),
         false => Err(fail(1, &format!("the suggestion is incomplete. {}", sanitize(&missing.join(" "), "")))),
     }
+}
+
+/// A sentence about each member of 0.7.0. Release 0.9.0 deletes this function.
+fn without_live_evidence(answers: &Answers<Evidence>) -> impl Iterator<Item = String> {
+    answers.iter().filter(|(_, answer)| answer.as_ref().is_ok_and(|it| it.live.is_none())).map(|(id, _)| {
+        format!(
+            "{} runs a release before 0.8.0, and does not report its clients' sessions, ephemeral znodes and watches. A \
+             client that was running before the observation may be refused at its next start or failover. Upgrade the \
+             member and observe again, or restart each client while the members observe.",
+            member_name(id.as_deref())
+        )
+    })
 }
 
 /// The evidence of all members together, and a sentence about each member that has none.
@@ -69,6 +98,11 @@ fn combine(answers: Answers<Evidence>) -> Result<(Evidence, Vec<String>), String
             (Ok(next), Some(all)) if (&next.present, &next.candidate) == (&all.present, &all.candidate) => {
                 all.rows.extend(next.rows);
                 all.znodes.extend(next.znodes);
+                let (live, next_live) = (all.live.get_or_insert_default(), next.live.unwrap_or_default());
+                live.clients.extend(next_live.clients);
+                live.ephemerals.extend(next_live.ephemerals);
+                live.watches.extend(next_live.watches);
+                live.is_incomplete |= next_live.is_incomplete;
                 all.unlisted = all.unlisted.saturating_add(next.unlisted);
                 all.observed_ms = all.observed_ms.min(next.observed_ms);
                 all.unchanged_ms = all.unchanged_ms.min(next.unchanged_ms);

@@ -24,12 +24,21 @@ struct Visit<'a> {
     children: BTreeSet<&'a str>,
     /// The children at or below which the identity has written.
     written: BTreeSet<&'a str>,
+    /// Those of `written` in which it has done more than contend for a lock or in an election.
+    data: BTreeSet<&'a str>,
 }
 
 impl<'a> Visit<'a> {
     /// The children that the identity has written, or those that it has read if it has written none.
     fn own_children(&self) -> &BTreeSet<&'a str> {
         if self.written.is_empty() { &self.children } else { &self.written }
+    }
+
+    /// Whether `other` has znodes of its own here, and all that the two have in common is a lock or an election.
+    fn only_contends_with(&self, other: &Visit<'a>) -> bool {
+        !self.written.is_disjoint(&other.written)
+            && self.data.is_disjoint(&other.written)
+            && !(other.data.is_empty() && other.written.is_subset(&self.written))
     }
 }
 
@@ -45,7 +54,7 @@ pub(super) fn is_at_or_below(path: &str, top: &str) -> bool {
 }
 
 /// Whether a program has made the name up, as for a sequential znode or from a UUID. Its next name will differ.
-fn is_generated(child: &str) -> bool {
+pub(super) fn is_generated(child: &str) -> bool {
     let name = path::name(child);
     let mut hex_parts = name.split(|it: char| !it.is_ascii_hexdigit());
     name.bytes().all(|it| it.is_ascii_digit())
@@ -68,6 +77,7 @@ impl<'a> Chooser<'a> {
                 let visit = visits.entry(parent).or_default().entry(id).or_default();
                 visit.children.insert(child);
                 visit.written.extend(it.is_write().then_some(child));
+                visit.data.extend((it.is_write() && !it.is_contending).then_some(child));
                 child = parent;
             }
         }
@@ -94,12 +104,13 @@ impl<'a> Chooser<'a> {
         self.visits[top][id].is_subtree
     }
 
-    /// The existing children of `top` that may be somebody else's: neither the identity nor a client that shares a child
-    /// with it has used them. Generated names are left out if the identity generates names there.
+    /// The existing children of `top` that may be somebody else's: neither the identity nor a client that shares more
+    /// than a contest with it has used them. Generated names are left out if the identity generates names there.
     pub(super) fn foreign_children(&self, id: &Id, top: &str) -> Vec<String> {
         let (all, own) = (&self.visits[top], &self.visits[top][id]);
-        let peers = all.values().filter(|it| !it.children.is_disjoint(&own.children));
-        let used = BTreeSet::from_iter(peers.flat_map(|it| it.children.iter().copied()));
+        let is_contest = |child: &&str| own.written.contains(child) && !own.data.contains(child);
+        let peers = all.values().filter(|it| !it.children.intersection(&own.children).all(is_contest));
+        let used = BTreeSet::from_iter(peers.chain([own]).flat_map(|it| it.children.iter().copied()));
         let is_sequential = |child: &&str| self.visits[child][id].actions.contains(&Action::CreateSequential);
         let generates_names =
             own.children.iter().any(is_sequential) || own.children.len() > CHILDREN_MAX || own.is_subtree;
@@ -116,7 +127,9 @@ impl<'a> Chooser<'a> {
         let prefix = format!("{path}/");
         let has_rules_below = self.listed.range(prefix.clone()..).next().is_some_and(|it| it.starts_with(&prefix));
         let others = || all.iter().filter(|(other, it)| **other != id && !it.children.is_empty()).map(|(_, it)| it);
-        let has_neighbours = others().any(|it| !it.written.is_empty() && it.written.is_disjoint(own.own_children()));
+        let has_neighbours = others().any(|it| {
+            !it.written.is_empty() && it.written.is_disjoint(own.own_children()) || own.only_contends_with(it)
+        });
         let is_parent = |child: &&str| self.visits[child].values().any(|it| it.is_subtree || !it.children.is_empty());
         if own.children.iter().any(|it| is_generated(it)) {
             // Pass through if the children are tenants' subtrees, such as `/tenants/1001`. Stop if they are leaves,

@@ -1,12 +1,15 @@
 //! Records requests with a real enforcer, and judges the printed file with the server's parser and decision.
 
+mod failover;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
 use ringkeeper_config::access::parse;
-use ringkeeper_remote::evidence::{Evidence, Row, Rules, Znode};
+use ringkeeper_machines::admin::recipes::split_sequence_number;
+use ringkeeper_remote::evidence::{self, Evidence, Identity, Live, Row, Rules, Znode};
 use ringkeeper_remote::refusals::PathRow;
 use ringkeeper_state::access::Action::{self, *};
 use ringkeeper_state::access::{AccessMode, AccessRules, Enforcer, Requester};
@@ -47,6 +50,13 @@ struct Member {
     enforcer: Enforcer,
     tree: BTreeSet<String>,
     containers: Vec<&'static str>,
+    /// With `Enforce`, the records count as real refusals.
+    mode: AccessMode,
+    clients: Vec<evidence::Client>,
+}
+
+fn identity(id: &Id) -> Identity {
+    (id.scheme.to_string(), id.id.to_string())
 }
 
 impl Member {
@@ -54,7 +64,21 @@ impl Member {
         let (files, auth) = ([Some(Arc::new(rules(text))), None], AuthRules::default());
         let enforcer = Enforcer::new(files, AccessMode::Report, None, &auth, &[], &|_| false).unwrap();
         let tree = znodes.iter().chain(&["/"]).flat_map(|it| std::iter::successors(Some(*it), |it| path::parent(it)));
-        Member { enforcer, tree: tree.map(str::to_owned).collect(), containers: Vec::new() }
+        let tree = tree.map(str::to_owned).collect();
+        Member { enforcer, tree, containers: Vec::new(), mode: AccessMode::Report, clients: Vec::new() }
+    }
+
+    /// Adds a session that is older than the observation. What it holds is judged like requests.
+    fn connect(&mut self, client: &Client, ephemerals: &[&str], watches: &[&str]) {
+        for path in ephemerals {
+            let create = split_sequence_number(path).map_or((Create, *path), |(_, stem)| (CreateSequential, stem));
+            self.serve(client, &[create]);
+        }
+        watches.iter().for_each(|path| self.serve(client, &[(Read, path)]));
+        let ephemerals = Vec::from_iter(ephemerals.iter().map(|it| (*it).to_owned()));
+        self.tree.extend(ephemerals.clone());
+        let (identities, address) = (client.ids.iter().map(identity).collect(), client.address);
+        self.clients.push(evidence::Client { identities, address, is_start_seen: false, ephemerals });
     }
 
     fn serve(&self, client: &Client, requests: &[(Action, &str)]) {
@@ -65,7 +89,6 @@ impl Member {
 
     fn suggest(&self) -> String {
         let present = self.enforcer.present.as_ref().unwrap();
-        let identity = |id: &Id| (id.scheme.to_string(), id.id.to_string());
         let subtrees = present
             .rules
             .subtrees()
@@ -75,7 +98,7 @@ impl Member {
             address: it.address,
             is_admin_port: false,
             is_login: it.subtree.is_none(),
-            was_enforced: false,
+            was_enforced: self.mode == AccessMode::Enforce,
             count_without_path: it.count_without_path(),
             paths: Vec::from_iter(it.paths.as_slice().iter().map(|it| PathRow {
                 path: it.path.clone(),
@@ -95,13 +118,14 @@ impl Member {
             present: Some(Rules { users: present.rules.users().cloned(), subtrees: subtrees.collect() }),
             rows: present.table().rows.into_iter().map(row).collect(),
             znodes: self.tree.iter().map(znode).collect(),
+            live: Some(Live { clients: self.clients.clone(), ..Live::default() }),
             ..Evidence::default()
         };
         let paths = Vec::from_iter(evidence.rows.iter().flat_map(|it| &it.paths).map(|it| it.path.clone()));
         for path in paths.iter().flat_map(|it| std::iter::successors(Some(it.as_str()), |it| path::parent(it))) {
             evidence.znodes.entry(path.to_owned()).or_default();
         }
-        file::text(&grants::suggest(&evidence), &evidence, &[])
+        file::text(&grants::suggest(&evidence), &evidence)
     }
 
     /// The suggested rules, one a line and without hashes.
@@ -196,7 +220,7 @@ fn numbered_tenants_stay_apart_and_a_rule_that_opens_unused_znodes_names_them() 
         "{summary}"
     );
     assert!(text.contains(r#"to "sasl:billing" that it has not used: "/org/team/idle"."#), "{text}");
-    assert!(text.contains(r#"WARNING: "sasl:monitor" has read no value here"#), "{text}");
+    assert!(text.contains(r#"WARNING: May be too wide. "sasl:monitor" has read no value here"#), "{text}");
 }
 
 #[test]
