@@ -313,8 +313,8 @@ impl<'a> Builder<'a> {
     }
 
     /// Grants all permissions in a subtree that is evidently the application's own, because the records may lack rare
-    /// work such as a failover. A subtree is its own if it creates or deletes znodes there, or if it writes there and
-    /// no other client uses the subtree.
+    /// work such as a failover. A subtree is its own if it creates or deletes znodes there, if it contends for that very
+    /// znode, or if it writes there and no other client uses the subtree.
     fn complete_if_owner(&mut self, id: &Id, top: &str, uses: &BTreeMap<Id, Vec<Use>>) {
         let writes =
             |id: &Id| Vec::from_iter(uses[id].iter().filter(|it| it.is_write() && is_at_or_below(&it.path, top)));
@@ -326,7 +326,7 @@ impl<'a> Builder<'a> {
         let is_alone =
             || uses.iter().all(|(other, all)| other == id || !all.iter().any(|it| is_at_or_below(&it.path, top)));
         let is_owner = own.iter().any(changes_children)
-            || own.iter().any(creates_top) && is_only_writer()
+            || own.iter().any(|it| creates_top(it) && (it.is_contending || is_only_writer()))
             || !own.is_empty() && is_alone();
         if is_owner && !self.is_decided(top) && !own.iter().any(|it| it.was_enforced) {
             self.rule(top).into_iter().for_each(|rule| _ = rule.entries.insert(id.clone(), Perms::ALL));
@@ -338,8 +338,8 @@ impl<'a> Builder<'a> {
     fn complete_inner_rules(&mut self, id: &Id, top: &str, uses: &BTreeMap<Id, Vec<Use>>) {
         let inner_rules = if self.has_all(id, top) { self.inner_rules(top) } else { Vec::new() };
         for inner in inner_rules {
-            let is_child = |it: &Use| path::parent(&it.path) == Some(&inner) || it.is_subtree && it.path == inner;
-            if uses[id].iter().any(|it| it.is_write() && is_child(it)) {
+            let is_at_top = |it: &Use| it.path == inner && (it.is_subtree || it.is_contending);
+            if uses[id].iter().any(|it| it.is_write() && (is_at_top(it) || path::parent(&it.path) == Some(&inner))) {
                 self.complete_if_owner(id, &inner, uses);
             }
         }

@@ -96,6 +96,22 @@ fn taking_an_applications_lock_opens_nothing_else_of_it() {
 }
 
 #[test]
+fn the_contenders_for_one_znode_share_it_and_more_only_if_it_elects_a_leader() {
+    let expected = [
+        ("ActiveStandbyElectorLock", "/\n/ha/ns a=cdrwa b=cdrwa"),
+        ("mutex", "/\n/ha/ns a=cdrwa\n/ha/ns/mutex a=cdrwa b=cdrwa"),
+    ];
+    for (name, summary) in expected {
+        let (mut member, [a, b], seat) = (Member::new(CLOSED, &["/ha/ns/state"]), pair(), format!("/ha/ns/{name}"));
+        member.connect(&a, &[&seat], &[]);
+        member.serve(&a, &[(SetData, "/ha/ns/state")]);
+        member.serve(&b, &[(Create, &seat)]);
+        assert_eq!(member.summary(), summary);
+        assert_eq!(member.gaps().contains("one application?"), name == "mutex");
+    }
+}
+
+#[test]
 fn a_team_shares_nothing_outside_its_home_or_in_a_directory_of_applications() {
     let (member, [a, b]) = (Member::new(CLOSED, &["/app/leader", "/app/state", "/vault/key"]), pair());
     [&a, &b].into_iter().for_each(|it| member.queue(it, &format!("/app/leader/{LATCH}")));
