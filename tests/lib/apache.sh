@@ -8,6 +8,7 @@
 #   apache39/    zookeeper-3.9.5.jar, zookeeper-jute, curator-*.jar and what they lean on
 #   chdb/        Python environment: ClickHouse
 #   hadoop/      Hadoop's client jars, which contain its failover controller
+#   spark/jars/  Spark
 #   flink/       a Flink distribution
 #   kazoo-src/   kazoo's source tree with its own tests
 #   csecure/     the C client with TLS and SASL: libzookeeper.a and include/
@@ -331,6 +332,18 @@ hadoop() {
     rm -rf "$CACHE/hadoop"
     pyspark_jars hadoop '*/jars/hadoop-client-*.jar'
     touch "$CACHE/hadoop/.ready-$PYSPARK_VERSION"
+}
+
+spark() {
+    [ -e "$CACHE/spark/.ready-$PYSPARK_VERSION" ] && return 0
+    say "pyspark $PYSPARK_VERSION sdist (450 MB, once) for Spark's jars"
+    rm -rf "$CACHE/spark"
+    pyspark_jars spark/jars '*/jars/*.jar'
+    touch "$CACHE/spark/.ready-$PYSPARK_VERSION"
+}
+
+patroni() {
+    apt_install_stopped patroni postgresql python3-kazoo
 }
 
 # Apache publishes Flink's jars as a Python package.

@@ -151,6 +151,7 @@ STEPS += [
     replace(pytest("access-libraries", NIGHTLY, "tests/servers/access_libraries.py", "debian jars39 cclient goclient chdb"), on_lto=True),
     replace(pytest("access-suggestions", NIGHTLY, "tests/servers/access_suggestions.py", "debian jars39 sasl discovery hadoop flink"),
             on_lto=True),
+    replace(pytest("access-standbys", NIGHTLY, "tests/servers/access_standbys.py", "debian patroni spark"), on_lto=True),
     Step("porcupine", [NIGHTLY], [["cargo", "test", "--release", *PORCUPINE], ["cargo", "build", "--release", *PORCUPINE],
                                   [*PYTEST, "tests/ensemble/test_porcupine.py"]],
          environment={"RINGKEEPER_PORCUPINE_SEED": NEW_SEED}, needs=["venv", "system", "debian"], needs_server=True, on_lto=True,

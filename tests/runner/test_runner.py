@@ -130,7 +130,8 @@ class Runs(InFolder):
                          ["rehearsal", "kernels", *steps.GROUPS["kubernetes"],
                           "publishing", "aarch64", "migration", "migration-end", "runbooks", "passwords-last-release",
                           "undo-last-release", "access-libraries",
-                          "access-suggestions", "porcupine", "storm", "learners", "packages", "upgrades", "locks", "first-command",
+                          "access-suggestions", "access-standbys",
+                          "porcupine", "storm", "learners", "packages", "upgrades", "locks", "first-command",
                           "liveness-long"])
 
     def test_the_workflow_runs_each_nightly_step_once(self):

@@ -1,22 +1,17 @@
 """Real applications run under the unedited output of `access suggest`. The nightly step `access-suggestions` runs this file."""
 
 import contextlib
-import json
-import os
-import re
-import signal
-import subprocess
 import tomllib
 
 import pytest
-import servers
 from applications import deployments
 from applications.billing import FromAddress
 from applications.deployments import BILLING_ADDRESS, PASSWORD
-from desk import SUPER, Desk
+from desk import SUPER
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError, NoNodeError
 from member import wait_for
+from observation import ask, enforce, observe, refusals, start
 
 # The subtree that each identity may read. The consumer `shop` reads the registrations of `pay`.
 SUBTREES = {"billing": "/apps/billing", "pay": "/services/pay", "shop": "/services/pay", "hdfs": "/hadoop-ha/warehouse",
@@ -45,56 +40,6 @@ def session(hosts, user):
     finally:
         client.stop()
         client.close()
-
-
-def start_observing(ensemble):
-    desk = Desk(cluster := ensemble(3, start=False, tick=2000, calm=True))
-    folder = cluster.directory
-    (folder / "candidate.toml").write_text('[subtrees]\n"/" = []\n')
-    (folder / "secret").write_text(os.urandom(32).hex())
-    (folder / "login.conf").write_text(
-        f'Server {{ org.apache.zookeeper.server.auth.DigestLoginModule required user_flink="{PASSWORD}"; }};\n')
-    cluster.jvm += [f"-Djava.security.auth.login.config={folder}/login.conf", "-Dznode.container.checkIntervalMs=500"]
-    cluster.settings += (f"ringkeeper.sessionSecretFile={folder}/secret\n"
-                         "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n"
-                         "ringkeeper.shards=2\nringkeeper.pin=false\n")
-    # The fixture sends requests of its own while the members start. They must not be recorded.
-    cluster.__enter__()
-    cluster.settings += f"ringkeeper.accessCandidateFile={folder}/candidate.toml\n"
-    reload(desk, "candidate")
-    return desk
-
-
-def reload(desk, field):
-    """Sends SIGHUP, and waits until every member has a value in this field of `access refusals`."""
-    for member in desk.ensemble.members:
-        member.write_configuration()
-        member.process.send_signal(signal.SIGHUP)
-
-    def is_reloaded():
-        said = desk.run("access", "refusals", "--json", env=SUPER, code=None)
-        return all(it[field] for it in json.loads(re.search(r"^\{.*", said, re.M)[0])["members"])
-
-    wait_for("all members have reloaded", is_reloaded, 30, pause=0.5)
-
-
-def ask(desk, *words):
-    """The standard output of an `access` command."""
-    return subprocess.run([servers.ringkeeper_binary(), "access", *words], env=os.environ | desk.variables | SUPER, text=True,
-                          stdout=subprocess.PIPE, check=True).stdout
-
-
-def refusals(desk):
-    table = json.loads(ask(desk, "refusals", "--json"))
-    assert table["is_complete"] and not table["unlisted"], table
-    return table["refusals"]
-
-
-def enforce(desk, rules):
-    cluster = desk.ensemble
-    (file := cluster.directory / "access.toml").write_text(rules)
-    cluster.settings = re.sub("ringkeeper.accessCandidateFile=.*", f"ringkeeper.accessFile={file}", cluster.settings)
-    reload(desk, "mode")
 
 
 @contextlib.contextmanager
@@ -143,7 +88,7 @@ def check_isolation(hosts, root, neighbours):
 @pytest.mark.parametrize("neighbours", [[], NEIGHBOURS], ids=["empty", "shared"])
 def test_applications_work_under_the_suggested_rules(ensemble, class_paths, tmp_path, neighbours):
     """On the empty ensemble, the applications create their parents themselves. On the shared one, the parents hold others' data."""
-    desk = start_observing(ensemble)
+    observe(desk := start(ensemble))
     with session(desk.server, "super") as root:
         for path in neighbours:
             root.create(f"{path}/state", b"private", makepath=True)

@@ -65,11 +65,11 @@ def build(folder):
 class Program:
     """A process whose output goes to a file."""
 
-    def __init__(self, log, command):
+    def __init__(self, log, command, **options):
         self.log = log
         with log.open("w") as output:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=output, cwd=log.parent,
-                                            preexec_fn=servers.die_with_parent)
+                                            preexec_fn=servers.die_with_parent, **options)
 
     def failure(self, what):
         return f"{self.log.stem} {what}:\n{self.log.read_text()[-6000:]}"
