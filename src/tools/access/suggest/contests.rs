@@ -5,7 +5,9 @@
 //! evidently an election counts as a lock.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 
+use ringkeeper_config::access::write::quoted;
 use ringkeeper_machines::admin::recipes::{Kind, recognise, recognise_seat, split_sequence_number};
 use ringkeeper_state::access::Action;
 use ringkeeper_wire::base::{Id, path};
@@ -20,6 +22,8 @@ const LEADER_WORDS: [&str; 9] =
 pub(super) struct Contest {
     pub is_election: bool,
     is_seat: bool,
+    /// Some contenders have not tried the seat, and count only because they register where its holder does.
+    pub is_presumed: bool,
     pub contenders: BTreeSet<Id>,
     /// Those who may be waiting for their turn, or may only want to know the winner. They look at the seat, or the
     /// enforced rules have kept them from contending.
@@ -69,6 +73,15 @@ pub(super) fn mark(contests: &Contests, by_identity: &mut BTreeMap<Id, Vec<Use>>
 }
 
 impl Contest {
+    /// What the contenders have been seen to do, as the predicate of a sentence.
+    pub(super) fn predicate(&self, path: &str) -> String {
+        match (self.is_election, self.is_presumed) {
+            (true, false) => format!("contend in the election {}", quoted(path)),
+            (true, true) => format!("register in the same place, and may all contend for {}", quoted(path)),
+            (false, _) => format!("share {}, which may be a lock or an election", quoted(path)),
+        }
+    }
+
     fn join(&mut self, id: &Id, was_refused: bool) {
         if !was_refused {
             self.onlookers.remove(id);
@@ -146,13 +159,40 @@ fn seats(uses: &Uses, queues: &Contests) -> Contests {
             seat.onlookers.insert(id.clone());
         }
     }
+    add_listers(&mut seats, uses, &groups);
     for (path, seat) in seats.iter_mut().filter(|(path, _)| is_leader_seat(path)) {
         seat.is_election = true;
         // A standby may never try a seat that is taken. But it registers where the leader does, as in Patroni's `members`.
         let parent = path::parent(path).unwrap_or("/");
         let nearby = groups.iter().filter(|(group, _)| **group != parent && is_at_or_below(group, parent));
         let peers = nearby.map(|(_, ids)| ids).filter(|ids| seat.contenders.iter().any(|id| ids.contains(id)));
-        Vec::from_iter(peers.flatten()).into_iter().for_each(|id| seat.join(id, false));
+        // Every application is near a top-level seat, so there the peer must also have looked at the seat.
+        let peers = peers.flatten().filter(|id| parent != "/" || seat.onlookers.contains(**id));
+        for id in Vec::from_iter(peers) {
+            seat.is_presumed |= !seat.contenders.contains(*id);
+            seat.join(id, false);
+        }
     }
     seats
+}
+
+/// A standby may wait for a seat by listing its parent. That counts unless the parent looks like a registry: it has
+/// several clients' ephemerals, or no data of the holder. `groups` has the owners of the ephemerals in each parent.
+fn add_listers(seats: &mut Contests, uses: &Uses, groups: &BTreeMap<&str, BTreeSet<&Id>>) {
+    let (mut readers, mut with_data) = (BTreeMap::<&str, BTreeSet<&Id>>::new(), BTreeSet::new());
+    for (id, it) in uses.by_identity.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it))) {
+        if it.action == Action::Read {
+            readers.entry(&it.path).or_default().insert(id);
+        } else if it.is_write() && !uses.ephemerals.contains_key(&it.path) && !is_generated(&it.path) {
+            with_data.extend(successors(path::parent(&it.path), |it| path::parent(it)).map(|it| (id, it)));
+        }
+    }
+    for (path, seat) in seats {
+        let Some(parent) = path::parent(path).filter(|it| *it != "/") else { continue };
+        let is_alone = groups.get(parent).is_some_and(|it| it.len() == 1);
+        if is_leader_seat(path) || is_alone && seat.contenders.iter().any(|id| with_data.contains(&(id, parent))) {
+            let listers = readers.get(parent).into_iter().flatten().filter(|id| !seat.contenders.contains(**id));
+            seat.onlookers.extend(listers.map(|id| (*id).clone()));
+        }
+    }
 }

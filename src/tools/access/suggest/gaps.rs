@@ -33,17 +33,37 @@ pub(super) fn find(suggestion: &Suggestion, evidence: &Evidence, uses: &Uses, co
     let gaps = Gaps { rules: suggestion.access_rules(), named_in, evidence };
     let mut texts = gaps.unseen_starts(uses);
     // The same clients may share thousands of locks, and one question is enough.
-    let mut asked = BTreeSet::new();
+    let (mut asked, mut asked_homes) = (BTreeSet::new(), BTreeSet::new());
     for (path, contest) in contests {
         if asked.insert((&contest.contenders, &contest.onlookers, contest.is_election)) {
             texts.extend(gaps.unequal_contenders(path, contest));
             texts.extend(gaps.onlookers(path, contest));
         }
-        if contest.is_election && contest.contenders.len() > 1 {
-            texts.extend(gaps.closed_surroundings(path, contest, suggestion));
+        if let Some(home) =
+            possible_home(path, contest, uses).filter(|it| asked_homes.insert((&contest.contenders, *it)))
+        {
+            texts.extend(gaps.closed_surroundings(home, path, contest, suggestion));
         }
     }
     texts.into_iter().map(Warning::narrow).collect()
+}
+
+/// The subtree in which the winner of a contest may keep its state. Where no name tells, it is the parent if the
+/// contenders write nothing else. A lock counts only while one of them waits for another, as in kazoo's `Election`.
+fn possible_home<'a>(path: &'a str, contest: &Contest, uses: &Uses) -> Option<&'a str> {
+    if contest.contenders.len() < 2 {
+        return None;
+    }
+    let named = Some(surroundings(path)).filter(|it| *it != path);
+    if contest.is_election && named.is_some() {
+        return named;
+    }
+    let prefix = format!("{path}/");
+    let queue = uses.ephemerals.range(prefix.clone()..).take_while(|(it, _)| it.starts_with(&prefix));
+    let is_awaited = BTreeSet::from_iter(queue.map(|(_, id)| id)).len() > 1;
+    let mut all = contest.contenders.iter().filter_map(|id| uses.by_identity.get(id)).flatten();
+    let is_idle = (contest.is_election || is_awaited) && all.all(|it| !it.is_write() || it.is_contending);
+    path::parent(path).filter(|it| is_idle && *it != "/")
 }
 
 fn names<'a>(ids: impl IntoIterator<Item = &'a Id>) -> String {
@@ -102,13 +122,9 @@ impl Gaps<'_> {
 
     fn unequal_contenders(&self, path: &str, contest: &Contest) -> Option<String> {
         let (lacking, places) = self.lacking(&contest.contenders, path, contest)?;
-        let (all, path) = (list_some(contest.contenders.iter().map(display).collect()), quoted(path));
-        let contest = match contest.is_election {
-            true => format!("They contend in the election {path}"),
-            false => format!("They share {path}, which may be a lock or an election"),
-        };
+        let (all, predicate) = (list_some(contest.contenders.iter().map(display).collect()), contest.predicate(path));
         Some(format!(
-            "Are {all} one application? {contest}. If so, give them the same entries in {places}, or a failover to \
+            "Are {all} one application? They {predicate}. If so, give them the same entries in {places}, or a failover to \
              {lacking} may fail. If not, change nothing."
         ))
     }
@@ -117,16 +133,21 @@ impl Gaps<'_> {
         let (lacking, places) = self.lacking(&contest.onlookers, path, contest)?;
         let holders = list_some(contest.contenders.iter().map(display).collect());
         Some(format!(
-            "Can {lacking} take over from {holders}? It has looked at {} or asked for it, but has not been seen to \
-             contend. If it is a standby, give it the same entries in {places}. If not, change nothing.",
+            "Can {lacking} take over from {holders}? It can see who holds {} or has asked for it, but has not been seen \
+             to contend. If it is a standby, give it the same entries in {places}. If not, change nothing.",
             quoted(path)
         ))
     }
 
     /// An idle leader leaves no sign of where it keeps its state, but that is usually beside the election.
-    fn closed_surroundings(&self, election: &str, contest: &Contest, suggestion: &Suggestion) -> Option<String> {
-        let home = surroundings(election);
-        let znode = self.evidence.znodes.get(home)?.as_ref().filter(|_| home != election)?;
+    fn closed_surroundings(
+        &self,
+        home: &str,
+        election: &str,
+        contest: &Contest,
+        suggestion: &Suggestion,
+    ) -> Option<String> {
+        let znode = self.evidence.znodes.get(home)?.as_ref()?;
         let is_unused = |child: &String| {
             let has_entries = |(top, rule): (&String, &Rule)| is_at_or_below(top, child) && !rule.entries.is_empty();
             !suggestion.rules.iter().any(has_entries)
@@ -136,11 +157,11 @@ impl Gaps<'_> {
         let unused = Vec::from_iter(children.filter(|it| path::is_valid(it)).filter(is_unused));
         (!unused.is_empty()).then(|| {
             format!(
-                "Is {home} the subtree of {}? They contend in the election {}, but have not been seen to use {}, which \
+                "Is {home} the subtree of {}? They {}, but have not been seen to use {}, which \
                  their leader may need. If so, replace the rules below {home} by one for {home} that gives each of them \
                  cdrwa. Or let the application fail over and work while the members observe, and run this command again.",
                 names(&contest.contenders),
-                quoted(election),
+                contest.predicate(election),
                 paths(unused.iter().map(String::as_str)),
                 home = quoted(home),
             )

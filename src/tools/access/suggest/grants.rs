@@ -338,8 +338,7 @@ impl<'a> Builder<'a> {
     fn complete_inner_rules(&mut self, id: &Id, top: &str, uses: &BTreeMap<Id, Vec<Use>>) {
         let inner_rules = if self.has_all(id, top) { self.inner_rules(top) } else { Vec::new() };
         for inner in inner_rules {
-            let is_at_top = |it: &Use| it.path == inner && (it.is_subtree || it.is_contending);
-            if uses[id].iter().any(|it| it.is_write() && (is_at_top(it) || path::parent(&it.path) == Some(&inner))) {
+            if uses[id].iter().any(|it| it.is_write() && (it.path == inner || path::parent(&it.path) == Some(&inner))) {
                 self.complete_if_owner(id, &inner, uses);
             }
         }
@@ -347,10 +346,10 @@ impl<'a> Builder<'a> {
 
     fn warn_of_team(&mut self, team: &teams::Team<'_>) {
         self.suggestion.warnings.insert(Warning::wide(format!(
-            "{} contend in the election {}, so each gets what the others have used in {}. If they are different \
+            "{} {}, so each gets what the others have used in {}. If they are different \
              applications, remove those entries.",
-            list_some(team.members.iter().map(display).collect()),
-            quoted(team.election),
+            list_some(team.contest.contenders.iter().map(display).collect()),
+            team.contest.predicate(team.election),
             quoted(team.home)
         )));
     }

@@ -104,13 +104,16 @@ impl<'a> Chooser<'a> {
         self.visits[top][id].is_subtree
     }
 
-    /// The existing children of `top` that may be somebody else's: neither the identity nor a client that shares more
-    /// than a contest with it has used them. Generated names are left out if the identity generates names there.
+    /// The existing children of `top` that may be somebody else's: the identity has not used them. A client with which
+    /// it shares another child, such as a registry, may still be another application. Generated names are left out if
+    /// the identity generates names there, and so are the generated leaves of such clients.
     pub(super) fn foreign_children(&self, id: &Id, top: &str) -> Vec<String> {
         let (all, own) = (&self.visits[top], &self.visits[top][id]);
         let is_contest = |child: &&str| own.written.contains(child) && !own.data.contains(child);
         let peers = all.values().filter(|it| !it.children.intersection(&own.children).all(is_contest));
-        let used = BTreeSet::from_iter(peers.chain([own]).flat_map(|it| it.children.iter().copied()));
+        let is_leaf = |child: &&str| self.visits[child].values().all(|it| !it.is_subtree && it.children.is_empty());
+        let of_peers = peers.flat_map(|it| it.children.iter().copied()).filter(|it| is_generated(it)).filter(is_leaf);
+        let used = BTreeSet::from_iter(of_peers.chain(own.children.iter().copied()));
         let is_sequential = |child: &&str| self.visits[child][id].actions.contains(&Action::CreateSequential);
         let generates_names =
             own.children.iter().any(is_sequential) || own.children.len() > CHILDREN_MAX || own.is_subtree;

@@ -9,7 +9,7 @@ use std::iter::successors;
 
 use ringkeeper_wire::base::{Id, path};
 
-use super::contests::{Contests, is_leader_name, is_leader_seat};
+use super::contests::{Contest, Contests, is_leader_name, is_leader_seat};
 use super::subtrees::{Chooser, is_at_or_below};
 use super::uses::Use;
 
@@ -20,7 +20,7 @@ type UsesById = BTreeMap<Id, Vec<Use>>;
 
 pub(super) struct Team<'a> {
     pub election: &'a str,
-    pub members: &'a BTreeSet<Id>,
+    pub contest: &'a Contest,
     pub home: &'a str,
 }
 
@@ -52,7 +52,7 @@ pub(super) fn find<'a>(contests: &'a Contests, uses: &UsesById, chooser: &Choose
             members.iter().flat_map(|id| &uses[id]).any(|it| it.was_enforced && is_at_or_below(&it.path, home))
         };
         if let Some(home) = home.filter(|home| !was_refused(home) && known.insert((members, *home))) {
-            teams.push(Team { election, members, home });
+            teams.push(Team { election, contest, home });
         }
     }
     teams
@@ -82,7 +82,7 @@ fn is_directory(home: &str, leader: &Id, members: &BTreeSet<Id>, uses: &UsesById
 }
 
 /// Gives each member what the others have used in its team's home and on the way there, except where `is_decided`.
-/// Returns the teams in which a member has gained more than the election itself.
+/// Returns the teams in which a member has gained more than an election in which it was seen to contend.
 pub(super) fn share<'a>(
     mut teams: Vec<Team<'a>>,
     uses: &mut UsesById,
@@ -95,18 +95,19 @@ pub(super) fn share<'a>(
         let is_shared = |it: &&Use| {
             (is_at_or_below(&it.path, team.home) || is_on_the_way(it)) && !it.was_enforced && !is_decided(&it.path)
         };
-        let of_team = team.members.iter().flat_map(|id| &uses[id]).filter(is_shared);
+        let members = &team.contest.contenders;
+        let of_team = members.iter().flat_map(|id| &uses[id]).filter(is_shared);
         let shared = BTreeMap::from_iter(of_team.map(|it| (it.key(), it)));
-        if shared.len() * team.members.len() > COPIES_MAX {
+        if shared.len() * members.len() > COPIES_MAX {
             return false;
         }
         let start = copies.len();
-        for id in team.members {
+        for id in members {
             let own = BTreeSet::from_iter(uses[id].iter().map(Use::key));
             copies.extend(shared.iter().filter(|(key, _)| !own.contains(key)).map(|(_, it)| (id, (*it).clone())));
         }
         let is_data = |it: &Use| is_at_or_below(&it.path, team.home) && !is_at_or_below(&it.path, team.election);
-        copies[start..].iter().any(|(_, it)| is_data(it) && !it.is_contending)
+        copies[start..].iter().any(|(_, it)| team.contest.is_presumed || is_data(it) && !it.is_contending)
     });
     copies.into_iter().for_each(|(id, it)| uses.entry(id.clone()).or_default().push(it));
     teams

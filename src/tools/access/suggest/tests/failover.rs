@@ -160,6 +160,68 @@ fn a_silent_client_can_create_its_ephemeral_and_its_containers_again() {
 }
 
 #[test]
+fn a_rule_that_joins_the_users_of_one_registry_names_the_data_that_it_opens() {
+    let znodes = ["/org/apps/a/data", "/org/apps/b/data", "/org/apps/discovery"];
+    let (mut member, [a, b]) = (Member::new(CLOSED, &znodes), pair());
+    for (client, name) in [(&a, "a"), (&b, "b")] {
+        member.connect(client, &[&format!("/org/apps/discovery/{name}")], &[]);
+        member.serve(client, &[(SetData, &format!("/org/apps/{name}/data"))]);
+    }
+    member.serve(&Client::new(3, "sasl:c"), &[(Read, "/org/apps/discovery")]);
+    let text = member.suggest();
+    for (name, opened) in
+        [("a", r#""/org/apps/b""#), ("b", r#""/org/apps/a""#), ("c", r#""/org/apps/a", "/org/apps/b""#)]
+    {
+        assert!(text.contains(&format!(r#"to "sasl:{name}" that it has not used: {opened}."#)), "{text}");
+    }
+}
+
+#[test]
+fn registering_beside_a_leader_gives_its_seat_only_with_a_warning() {
+    for home in ["", "/app"] {
+        let (mut member, [a, b]) = (Member::new(CLOSED, &[&format!("{home}/registry")]), pair());
+        let seat = format!("{home}/controller");
+        member.connect(&a, &[&seat, &format!("{home}/registry/7f3a9c21-aa")], &[]);
+        member.connect(&b, &[&format!("{home}/registry/7f3a9c21-bb")], &[]);
+        if home.is_empty() {
+            assert_eq!(member.summary(), "/\n/controller a=cdrwa\n/registry a=cdrwa b=cdrwa");
+            member.serve(&b, &[(Read, &seat)]);
+        }
+        let text = member.suggest();
+        assert!(rules(&text).decide(&b.who(), Create, seat.as_bytes()).is_ok(), "{text}");
+        assert!(text.contains(r#"too wide. "sasl:a", "sasl:b" register in the same place, and may all"#), "{text}");
+    }
+}
+
+#[test]
+fn a_client_that_lists_the_parent_of_a_seat_is_asked_about_and_the_holder_keeps_its_rights() {
+    for (seat, reads) in [("/app/leader", &["/app"][..]), ("/app/active", &["/app", "/app/active"])] {
+        let (mut member, [a, b]) = (Member::new(CLOSED, &["/app/state"]), pair());
+        member.connect(&a, &[seat], &[]);
+        member.serve(&a, &[(SetData, "/app/state")]);
+        member.connect(&b, &[], reads);
+        assert!(member.gaps().contains(r#"Can "sasl:b" take over from "sasl:a"?"#), "{}", member.suggest());
+        assert!(member.summary().lines().skip(1).all(|it| it.contains(" a=cdrwa")), "{}", member.summary());
+    }
+    let (mut member, [a, b]) = (Member::new(CLOSED, &["/services/pay"]), pair());
+    member.connect(&a, &["/services/pay/host"], &[]);
+    member.connect(&b, &[], &["/services/pay", "/services/pay/host"]);
+    assert!(!member.gaps().contains("take over from"), "{}", member.suggest());
+}
+
+#[test]
+fn an_idle_leaders_state_is_asked_about_whatever_the_election_is_called() {
+    for stem in [LATCH, "0123456789abcdef__lock__"] {
+        let (mut member, [a, b]) = (Member::new(CLOSED, &["/sched/coord", "/sched/jobs"]), pair());
+        member.connect(&a, &[&format!("/sched/coord/{stem}0000000000")], &[]);
+        member.connect(&b, &[&format!("/sched/coord/{stem}0000000001")], &[]);
+        assert_eq!(member.summary(), "/\n/sched/coord a=cdrwa b=cdrwa");
+        let gaps = member.gaps();
+        assert!(gaps.contains(r#"Is "/sched" the subtree of"#) && gaps.contains(r#"use "/sched/jobs""#), "{gaps}");
+    }
+}
+
+#[test]
 fn a_member_of_the_last_release_is_named() {
     let old = r#"{"present": {"users": null, "subtrees": {}}, "candidate": null, "rows": [], "unlisted": 0,
         "observed_ms": 1, "unchanged_ms": 1, "znodes": {}}"#;
