@@ -21,7 +21,7 @@ pub use actions::Action;
 pub use enforcer::{AccessMode, Enforcer, Recorded};
 pub use paths::{PATHS_MAX, RefusedPath};
 pub use recent::RecentRefusals;
-pub use refusals::{Port, Refusal, RefusalTable};
+pub use refusals::{Port, Refusal, RefusalTable, kept_ids};
 use ringkeeper_wire::base::Id;
 pub use rules::{AccessRules, Denial};
 
