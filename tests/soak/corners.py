@@ -41,11 +41,16 @@ def loads(server, stack):
         with Client(server.address) as watcher:
             watcher.ask(wire.SET_WATCHES, "/", watches)
 
+    def word(name):
+        # A monitor leaves a pause between two words, and ringkeeper enforces one.
+        time.sleep(0.03)
+        server.word(name)
+
     found = {
         "`getEphemerals`, 10,000": lambda: client.ask(wire.GET_EPHEMERALS, "/", wire.string("/")),
         "a session with `setWatches`, 10,000": restore_watches,
-        "`srvr`": lambda: server.word("srvr"),
-        "`cons`, 100 clients": lambda: server.word("cons"),
+        "`srvr`": lambda: word("srvr"),
+        "`cons`, 100 clients": lambda: word("cons"),
     }
     for name, size in ("100 KB", 100_000), ("1 MB", 1_000_000):
         path, value = f"/{size}", bytes(size)
@@ -55,12 +60,13 @@ def loads(server, stack):
     return found
 
 
-def micros(server, work, seconds):
-    before, deadline, count = cpu_seconds(server.process.pid), time.monotonic() + seconds, 0
-    while time.monotonic() < deadline:
+def micros(server, work, seconds, idle_share=0):
+    """For one call of `work`. An idle server uses `idle_share` of a CPU, which does not count."""
+    before, began, count = cpu_seconds(server.process.pid), time.monotonic(), 0
+    while (elapsed := time.monotonic() - began) < seconds:
         work()
         count += 1
-    return (cpu_seconds(server.process.pid) - before) * 1e6 / count
+    return (cpu_seconds(server.process.pid) - before - idle_share * elapsed) * 1e6 / count
 
 
 def main():
@@ -75,10 +81,12 @@ def main():
         apache, ours = (stack.enter_context(Ensemble([kind], heap="production", tick=2000, prealloc=65536, settings=settings))[1]
                         for kind in ("apache39", "ringkeeper"))
         theirs, own = loads(apache, stack), loads(ours, stack)
+        time.sleep(options.warm_up)
+        idle = {it: micros(it, lambda: time.sleep(1), 2) / 1e6 for it in (apache, ours)}
         print("| CPU time of the server | Apache | ringkeeper | ratio |\n|---|--:|--:|--:|")
         for name in own:
             micros(apache, theirs[name], options.warm_up)
-            rounds = [(micros(apache, theirs[name], options.seconds), micros(ours, own[name], options.seconds))
+            rounds = [[micros(it, work[name], options.seconds, idle[it]) for it, work in ((apache, theirs), (ours, own))]
                       for _ in range(options.rounds)]
             ratios = [slow / fast for slow, fast in rounds]
             cells = " | ".join(f"{statistics.median(side):,.0f} us" for side in zip(*rounds, strict=True))
