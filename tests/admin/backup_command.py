@@ -408,12 +408,15 @@ def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
             following.reach(last.mzxid)
         with Server(APACHES_RULE) as empty, Following(directory, via=[with_identity_of(server, empty)]):
             assert "intact: 5 znodes" in backup("verify", directory)
-        backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 0x", "RK7018"])
+        backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 20", "RK7018"])
         assert value_at(directory, hex(last.mzxid), server) == b"before the loss"
         # Its zxids can pass the old ones without any restore.
         with Server(APACHES_RULE) as empty, Following(directory, via=[with_identity_of(server, empty)]) as following:
             while (newest := write(empty, b"after the loss")).mzxid <= last.mzxid:
                 pass
             following.reach(newest.mzxid)
-        backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 0x", "RK7018"])
         assert value_at(directory, hex(newest.mzxid), server) == b"after the loss"
+        for at, why in ([], "have lost data"), (["--at", hex(last.mzxid)], "occurs twice"):
+            said = backup("restore", directory, "--yes", *at, via=[server], fails=[why, "RK7018"])
+            before, after = (value_at(directory, it, server) for it in re.findall(r"--at (\S+Z)", said))
+            assert (before, after) == (b"before the loss", b"after the loss")

@@ -207,14 +207,27 @@ pub(super) fn state_at(directory: &Path, moment: Option<Moment>) -> Outcome<Cont
     lone_snapshot_warning(directory)?.inspect(|warning| print_stderr(warning));
     let parts = parts(directory)?;
     let Some(moment) = moment else { return newest(&parts) };
-    let found = search(&parts, moment);
-    if matches!(moment, Moment::Time(_)) || !found.as_ref().is_err_and(|why| why.code() == Some(NOT_COVERED)) {
-        return found;
+    let Moment::Zxid(zxid) = moment else { return search(&parts, moment) };
+    // Zxids start again from zero when an ensemble loses its data, so a zxid can occur before and after a loss.
+    let mut searches = parts.chunk_by(|_, next| !next.follows_loss()).rev().map(|parts| search(parts, moment));
+    let mut found = searches.next().expect("there is a part");
+    for earlier in searches.flatten() {
+        match found {
+            Ok(later) => {
+                let why = format!("zxid {zxid} occurs twice, because the servers have lost data");
+                return Err(choice_of_times(&why, &earlier, &later));
+            }
+            Err(why) if why.code() != Some(NOT_COVERED) => return Err(why),
+            Err(_) => found = Ok(earlier),
+        }
     }
-    // Zxids start again from zero when an ensemble loses its data. So also search the parts before each such loss.
-    let restarts =
-        (1..parts.len()).rev().filter(|at| parts[*at].header().is_ok_and(|it| it.zxid < it.previous_end_zxid));
-    restarts.map(|at| search(&parts[..at], moment)).find(Result::is_ok).unwrap_or(found)
+    found
+}
+
+fn choice_of_times(why: &str, earlier: &Contents, later: &Contents) -> CommandError {
+    let [earlier, later] = [earlier, later].map(|it| utc(it.time.unwrap_or_default()));
+    let choice = format!("give --at {earlier} for the state before the loss, or --at {later} for the one after it");
+    CommandError::new(NOT_COVERED, format!("{why}: {choice}"))
 }
 
 /// Replays the newest part that starts at or before `moment`.
@@ -266,16 +279,21 @@ fn newest(parts: &[Part<'_>]) -> Outcome<Contents> {
     }
 }
 
-/// Guards against restoring the state of an ensemble that has lost its data. Such a loss shows as a part that starts at
-/// a lower zxid than the previous part ended with.
-/// Only the operator knows whether the data has been restored since.
-pub(super) fn check_no_loss(directory: &Path, newest: Zxid) -> Outcome {
+/// Guards against restoring the `newest` state of an ensemble that has lost its data. Only the operator knows whether the
+/// data has been restored since.
+pub(super) fn check_no_loss(directory: &Path, newest: &Contents) -> Outcome {
     let parts = parts(directory)?;
-    let starts = parts[1..].iter().filter_map(|part| part.header().ok());
-    let Some(loss) = starts.filter(|it| it.zxid < it.previous_end_zxid).max_by_key(|it| it.previous_end_zxid) else {
+    let losses = parts.windows(2).filter(|pair| pair[1].follows_loss());
+    // Of several losses, the one with the highest zxid has probably lost the most.
+    let Some(pair) = losses.max_by_key(|pair| pair[1].header().ok().map(|it| it.previous_end_zxid)) else {
         return Ok(());
     };
-    let (before, time) = (loss.previous_end_zxid, utc(loss.time));
-    let choice = format!("give --at {before} for the state before that, or --at {newest} for the newest");
-    Err(CommandError::new(NOT_COVERED, format!("the servers have lost data before {time}: {choice}")))
+    Err(choice_of_times("the servers have lost data", &pair[0].replay(None)?.contents, newest))
+}
+
+impl Part<'_> {
+    /// Whether this part starts at a lower zxid than the previous part ended with.
+    fn follows_loss(&self) -> bool {
+        self.header().is_ok_and(|it| it.zxid < it.previous_end_zxid)
+    }
 }

@@ -24,7 +24,7 @@ pub(crate) fn is_continuous_backup(path: &Path) -> bool {
 fn state_to_read(directory: &Path, at: Option<Moment>) -> Outcome<Contents> {
     let contents = state_at(directory, at)?;
     if at.is_none()
-        && let Err(why) = check_no_loss(directory, contents.zxid)
+        && let Err(why) = check_no_loss(directory, &contents)
     {
         print_stderr(&format!("warning: {}", why.sentence()));
     }

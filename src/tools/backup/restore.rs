@@ -217,7 +217,7 @@ pub(crate) fn load_state(path: &Path, at: Option<Moment>, ignore_digest: bool) -
     if !is_stdio(path) && path.is_dir() {
         let contents = directory::state_at(path, at)?;
         if at.is_none() {
-            directory::check_no_loss(path, contents.zxid)?;
+            directory::check_no_loss(path, &contents)?;
         }
         return Ok(contents);
     }
