@@ -12,7 +12,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use ringkeeper_history::moment::Moment;
-use ringkeeper_wire::base::{WallMs, Zxid};
+use ringkeeper_wire::base::WallMs;
 
 use super::contents::Contents;
 use super::log::{Frame, LogError, LogHeader, LogReader, entries};
