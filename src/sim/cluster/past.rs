@@ -148,6 +148,12 @@ fn has_holes(disk: &Disk, floor: SegmentId) -> bool {
         || disk.snapshot_zxids().into_iter().any(|zxid| !disk.is_intact(zxid))
 }
 
+/// Whether the range has a snapshot. One that was purged, and that a power failure has brought back, does not count: it
+/// may lack the segments after it.
+fn has_kept_snapshot(disk: &Disk, reach: Reach) -> bool {
+    disk.snapshot_headers().any(|it| disk.is_kept(it.zxid) && it.floor == reach.floor && it.zxid <= reach.through)
+}
+
 /// Checks that the history still reaches back to `required_start`, even after a sweep without age or size limits.
 fn check_reach(files: &dyn Files, reach: Reach, required_start: Option<Zxid>) -> Result<(), Failure> {
     let (Some(required_start), bounds) = (required_start, Bounds::NONE) else { return Ok(()) };
@@ -288,11 +294,7 @@ impl<M: Machine> Cluster<M> {
             // A gap without a file is a range that the member has never had.
             Error::Damaged(gap) if gap.file.is_none() => true,
             Error::Damaged(_) | Error::NoSnapshot(_) => may_be_damaged,
-            // A purged snapshot that a power failure has brought back may lack the segments after it.
-            Error::Empty => {
-                let mut kept = this.disk.snapshot_headers().filter(|it| this.disk.is_kept(it.zxid));
-                may_be_damaged || !kept.any(|it| it.floor == reach.floor && it.zxid <= reach.through)
-            }
+            Error::Empty => may_be_damaged || !has_kept_snapshot(&this.disk, reach),
             _ => false,
         };
         let checker =
