@@ -417,7 +417,7 @@ fn check_connection_balance(observed: &Observed, found: &mut Findings) {
             let (percentage, port) =
                 (100 * (count - even_share) / count, server.admin.as_ref().map_or(8080, |it| it.address.at.port));
             let key_file = server.admin.as_ref().ok().and_then(|it| it.identity.key_file.as_ref());
-            let header = key_file.map_or("Authorization: ip".to_owned(), |file| format!("@{file}"));
+            let header = format!("@{}", key_file.map_or("DATA_DIR/ringkeeper/admin-key", |file| file));
             let next = format!(
                 "To move {percentage} % of these clients to other members, run this as root on that server's host: `curl -H '{header}' -d \
                  '{{\"percentage\":{percentage}}}' localhost:{port}/commands/shed_connections`. Their sessions survive. \

@@ -155,7 +155,8 @@ fn an_imbalance_is_named_with_the_share_to_move() {
             .for_each(|(it, count)| it.srvr.text += &format!("Connections: {count}\n"));
         evaluate(&observed).findings.into_iter().find(|it| it.what.contains("imbalance")).map(|it| it.next)
     };
-    assert!(advice([14_898, 3_102, 0]).unwrap().contains(r#"{"percentage":59}"#));
+    let command = r#"curl -H '@DATA_DIR/ringkeeper/admin-key' -d '{"percentage":59}'"#;
+    assert!(advice([14_898, 3_102, 0]).unwrap().contains(command));
     assert_eq!([[9_000, 9_000, 0], [50, 0, 0]].map(advice), [None, None]);
 }
 
