@@ -44,14 +44,15 @@ def kill(victim, witness):
     return began - TICK_SLACK_MS, now()
 
 
+def has_waited(member, ms):
+    run = recorded(member)[0]
+    return not run["waits"][-1]["end"] and run["as_of"] - run["waits"][-1]["began"] > ms
+
+
 def end_quorum(victim, survivor):
     """As `kill`, and returns when the survivor has been without a leader for long enough to call it an outage."""
-    def has_waited():
-        run = recorded(survivor)[0]
-        return not run["waits"][-1]["end"] and run["as_of"] - run["waits"][-1]["began"] > 1000
-
     began = kill(victim, survivor)[0]
-    wait_for(f"{survivor} has no leader", has_waited, 60)
+    wait_for(f"{survivor} has no leader", lambda: has_waited(survivor, 1000), 60)
     return began, now()
 
 
@@ -126,6 +127,10 @@ def two_leaders_die_in_turn(_, browser):
         first.kill()
         cluster.settle(60)
         second, [survivor] = cluster.leader(), cluster.followers()
+        # A supervisor restarts a leader quickly, so its successor must miss it soon.
+        run = wait_for("the successor has led for a while", lambda: (it := recorded(second)[0])["waits"][-1]["end"]
+                       and it["as_of"] - it["waits"][-1]["end"]["at"] > 3000 and it, 60)
+        assert any((it["member"], it["what"]) == (first.sid, "lost") for it in run["sightings"]), run
         wait_for("the survivor learns of the first death", lambda: any(
             (it["member"], it["what"]) == (first.sid, "lost") for run in recorded(survivor) for it in run["sightings"]), 60)
         death = end_quorum(second, survivor)
@@ -136,6 +141,32 @@ def two_leaders_die_in_turn(_, browser):
         titles = iter(it["title"] for it in entries)
         assert all(it in titles for it in story), entries
         check_outage(entries, death, return_)
+
+
+def a_leader_and_a_follower_freeze(_, browser):
+    """The third member cannot be elected alone, so it waits for the silent leader until syncLimit."""
+    with ensemble(CALM_LEADER_TIMEOUT) as cluster:
+        for do_they_wake in True, False:
+            leader, (follower, survivor) = cluster.leader(), cluster.followers()
+            let_ticks_pass(*cluster.members)
+            began = now()
+            follower.pause()
+            leader.pause()
+            frozen = now()
+            if do_they_wake:
+                time.sleep(3)
+                leader.resume()
+                follower.resume()
+            else:
+                wait_for("the survivor gives up", lambda it=survivor: has_waited(it, 3000), 60)
+                for member in leader, follower:
+                    member.process.kill()
+                    member.process.wait()
+                cluster.launch()
+            cluster.settle(60)
+            wait_for("the outage has its true beginning", lambda it=survivor, span=(began - 2900, frozen + 2000): any(
+                one["title"] == "No quorum" and is_within(one, span) for one in api(it, "ensemble")[1]["timeline"]["entries"]), 60)
+        last(one_story(cluster, browser), "No quorum")
 
 
 def an_outage_that_nobody_watched_outlives_the_restart_of_its_witness(_, browser):

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import tempfile
 import threading
+import time
 
 from stage import SUPER, api, button, client, ensemble, expect, go, servers, standalone
 
@@ -147,6 +148,19 @@ def continuing_refusals_are_a_warning_and_the_console_causes_none(_, browser):
             print('"/app" = ["world:anyone:cdrwa"]', file=rules, flush=True)
             server.process.send_signal(signal.SIGHUP)
             expect(warning).to_have_count(0)
+            zk.stop()
+
+
+def status_does_not_warn_of_its_own_refused_read(*_):
+    with tempfile.NamedTemporaryFile("w", suffix=".toml") as rules:
+        print('[subtrees]\n"/" = ["ip:127.0.0.9:cdrwa"]', file=rules, flush=True)
+        with standalone(f"ringkeeper.accessFile={rules.name}\n") as server:
+            zk = client(server)
+            for _ in range(4):
+                with contextlib.suppress(NoAuthError):
+                    assert not zk.get("/zookeeper/config")
+                time.sleep(1.1)
+            assert "keep refusing clients" not in command(server, "status").stdout
             zk.stop()
 
 

@@ -31,7 +31,7 @@ export function Timeline({ ensemble: { timeline, clock_offset_ms: offset }, memb
     <${Card} title="Timeline" aside="From the members' records">
       ${entries.length === 0 ? html`<${Empty}>Nothing is recorded.<//>` : html`<ol class="timeline">${entries.map(show)}</ol>`}
       ${timeline.unheard.length > 0 && html`
-        <p class="foot">The console of member ${timeline.unheard.join(', ')} does not answer, so what it has recorded may be missing.</p>`}
+        <p class="foot">Records may be missing, because no console answers on ${timeline.unheard.map(id => `member ${id}`).join(', ')}.</p>`}
       ${(offset ?? 0) > CLOCKS_APART_MS && html`
         <p class="foot">The members' clocks are ${duration(offset)} apart, so times and order may be wrong by as much.</p>`}
     <//>`;

@@ -2,8 +2,10 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use ringkeeper_state::mail::{self, ElectionKind, ElectionReport, ReplicaReport, SIGHTINGS_KEPT, Seen};
+use ringkeeper_zab::View;
 use serde::{Deserialize, Serialize};
 
 pub(super) const RUNS_PER_MEMBER_MAX: usize = 16;
@@ -24,6 +26,8 @@ pub(crate) struct Run {
     /// The oldest is the first.
     pub(super) waits: Vec<Wait>,
     pub(super) sightings: Vec<Sighting>,
+    /// The list of members when this copy was taken.
+    pub(super) list: String,
 }
 
 /// A time in which the member neither led nor followed.
@@ -63,6 +67,8 @@ pub(super) enum What {
     Added(String),
     Changed(String),
     Removed,
+    ListReplaced(String),
+    Paused(u64),
 }
 
 impl Run {
@@ -90,6 +96,8 @@ impl Run {
                 Seen::Added(line) => What::Added(line),
                 Seen::Changed(line) => What::Changed(line),
                 Seen::Removed => What::Removed,
+                Seen::ListReplaced(list) => What::ListReplaced(list),
+                Seen::Paused(ms) => What::Paused(ms),
             },
         };
         // The replica records its first election only when that ends.
@@ -102,11 +110,29 @@ impl Run {
             uptime_ms: replica.uptime_ms,
             waits: first.into_iter().chain(member.elections.iter().map(wait)).collect(),
             sightings: member.sightings.iter().map(sighting).collect(),
+            list: member.view.clone(),
         })
     }
 
     pub(super) fn id(&self) -> RunId {
         (self.member, self.started)
+    }
+
+    /// The list of members that this process had at that time.
+    pub(super) fn list_at(&self, at: i64) -> Option<View> {
+        let replaced_later = self.sightings.iter().filter(|it| it.at > at).find_map(|it| match &it.what {
+            What::ListReplaced(list) => Some(list),
+            _ => None,
+        });
+        View::parse(replaced_later.unwrap_or(&self.list)).ok()
+    }
+
+    /// The times in which this process did not run.
+    pub(super) fn pauses(&self) -> impl Iterator<Item = Range<i64>> {
+        self.sightings.iter().filter_map(|it| match it.what {
+            What::Paused(ms) => Some(it.at..it.at.saturating_add_unsigned(ms)),
+            _ => None,
+        })
     }
 
     /// The time before which the replica may have dropped records, if there is one.

@@ -6,13 +6,10 @@ use ringkeeper_remote::findings::server_list;
 use ringkeeper_zab::View;
 use serde::Serialize;
 
-use super::epochs::{self, Epoch, Gap, TOLERANCE_MS};
+use super::epochs::{self, Epoch, Gap, OUTAGE_MS_MIN, TOLERANCE_MS};
 use super::records::{RUNS_PER_MEMBER_MAX, Run, RunId, What};
 
 const ENTRIES_MAX: usize = 200;
-
-/// A shorter gap is an ordinary election, and is told in the entry of its result.
-const OUTAGE_MS_MIN: i64 = 1000;
 
 /// Entries of the same millisecond are in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
@@ -37,7 +34,7 @@ pub(super) struct Entry {
     /// The members on whose own pages it appears. Empty for all.
     members: Vec<String>,
     epoch: Option<i64>,
-    /// Of an outage.
+    /// Of an outage or a pause.
     pub lasted_ms: Option<i64>,
     /// If false, it may have happened before `at`.
     pub is_exact: bool,
@@ -79,9 +76,10 @@ impl Story {
                 epochs::gap(runs, view, epochs.last(), now, |run, it| it.end.is_none() && live.contains(&run.id()));
             story.entries.extend(gap.and_then(|it| outage(&it, now, true)));
         }
+        story.tell_pauses(runs, &epochs);
         story.tell_members(runs, live);
         // Only the leader sees every member return. Without its records, a member may have been back in between.
-        if epochs.last().is_some_and(|it| it.witness != it.first.leader) {
+        if epochs.last().is_some_and(|it| !it.has_leaders_records()) {
             story.down.clear();
         }
         story.tell_lists(runs);
@@ -104,7 +102,8 @@ impl Story {
     fn tell_epochs(&mut self, runs: &[&Run], epochs: &[Epoch<'_>], view: &View) {
         for (index, epoch) in epochs.iter().enumerate() {
             let (earlier, first) = (epochs[..index].last(), epoch.first);
-            let gap = epochs::gap(runs, view, earlier, first.at, |run, wait| {
+            let list = epoch.witness.list_at(first.at);
+            let gap = epochs::gap(runs, list.as_ref().unwrap_or(view), earlier, first.at, |run, wait| {
                 wait.end.map_or(run.as_of >= first.at, |it| it.epoch >= first.epoch)
             });
             let outage = gap.as_ref().and_then(|it| outage(it, first.at, false));
@@ -121,12 +120,14 @@ impl Story {
                 Some(_) => format!("Member {leader} leads again"),
             };
             let mut details = Vec::new();
-            if let Some(Gap { began, cause: Some((_, cause)), .. }) = gap.filter(|_| outage.is_none()) {
-                details.push(format!("Cause: {cause}. The change took {} ms.", first.at.saturating_sub(began)));
+            if let Some(Gap { began, cause: Some((by, cause)), .. }) = gap.filter(|_| outage.is_none()) {
+                let took_ms = first.at.saturating_sub(began);
+                details.push(format!("Cause, as member {by} saw it: {cause}. The change took {took_ms} ms."));
             }
-            let is_exact = epoch.witness == leader;
+            let is_exact = epoch.has_leaders_records();
             if !is_exact {
-                details.push(format!("Member {} followed it from this time. It may have led before.", epoch.witness));
+                let witness = epoch.witness.member;
+                details.push(format!("Member {witness} followed it from this time. It may have led before."));
             }
             let members = [Some(leader), former].iter().flatten().map(i64::to_string).collect();
             let entry = Entry::new(first.at, Kind::Leader, None, title, details.join(" "));
@@ -136,6 +137,31 @@ impl Story {
                 is_exact,
                 ..entry
             }]));
+        }
+    }
+
+    /// Nothing is committed while the leader is paused, even if no member has left its epoch.
+    fn tell_pauses(&mut self, runs: &[&Run], epochs: &[Epoch<'_>]) {
+        for (member, pause) in runs.iter().flat_map(|run| run.pauses().map(|it| (run.member, it))) {
+            let (title, detail) =
+                (format!("Member {member} stood still"), "Its process or its host was paused or overloaded.");
+            let entry = Entry::new(pause.start, Kind::Down, Some(member), title, detail.into());
+            self.entries.push(Entry { lasted_ms: Some(pause.end.saturating_sub(pause.start)), ..entry });
+        }
+        for (index, epoch) in epochs.iter().enumerate() {
+            for span in epoch.standstills(epochs.get(index + 1)) {
+                let lasted_ms = span.end.saturating_sub(span.start);
+                if lasted_ms < OUTAGE_MS_MIN {
+                    continue;
+                }
+                // The other members may have recorded the same outage, or only its end.
+                let overlaps =
+                    |it: &Entry| it.at < span.end && it.at.saturating_add(it.lasted_ms.unwrap_or(0)) > span.start;
+                self.entries.retain(|it| it.kind != Kind::Outage || !overlaps(it));
+                let detail = format!("Cause: the leader, member {}, stood still.", epoch.first.leader);
+                let entry = Entry::new(span.start, Kind::Outage, None, "No quorum".into(), detail);
+                self.entries.push(Entry { lasted_ms: Some(lasted_ms), ..entry });
+            }
         }
     }
 
@@ -189,7 +215,7 @@ impl Story {
                 What::Added(line) => ("was added to the list", &**line),
                 What::Changed(line) => ("was changed in the list", &**line),
                 What::Removed => ("was taken off the list", ""),
-                What::Lost | What::Missing | What::Joined => continue,
+                What::Lost | What::Missing | What::Joined | What::ListReplaced(_) | What::Paused(_) => continue,
             };
             if lines.insert(it.member, line) != Some(line) {
                 let title = format!("Member {} {what}", it.member);
@@ -259,7 +285,7 @@ fn reports_of(run: &Run) -> Vec<Report<'_>> {
         let kind = match it.what {
             What::Lost | What::Missing => Kind::Down,
             What::Joined => Kind::Up,
-            What::Added(_) | What::Changed(_) | What::Removed => return None,
+            What::Added(_) | What::Changed(_) | What::Removed | What::ListReplaced(_) | What::Paused(_) => return None,
         };
         Some(Report {
             member: it.member,

@@ -6,6 +6,7 @@ use super::records::{Entrance, RUNS_PER_MEMBER_MAX, Records, Run, Sighting, Wait
 use super::story::{Kind, Story};
 
 const NOW: i64 = 1000;
+const LIST: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2";
 
 fn ms(seconds: impl Into<f64>) -> i64 {
     (seconds.into() * 1000.0).round() as i64
@@ -14,7 +15,15 @@ fn ms(seconds: impl Into<f64>) -> i64 {
 /// A process that still runs, unless `heard_last` says otherwise.
 fn run(member: i64, started: i32) -> Run {
     let waits = vec![Wait { began: ms(started), cause: None, is_restore: false, end: None }];
-    Run { member, started: ms(started), as_of: 1000 * NOW, uptime_ms: 1, waits, sightings: Vec::new() }
+    Run {
+        member,
+        started: ms(started),
+        as_of: 1000 * NOW,
+        uptime_ms: 1,
+        waits,
+        sightings: Vec::new(),
+        list: LIST.into(),
+    }
 }
 
 impl Run {
@@ -39,8 +48,7 @@ impl Run {
 }
 
 fn story(runs: &[Run]) -> Story {
-    let (view, mut records) =
-        (View::parse("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2").unwrap(), Records::default());
+    let (view, mut records) = (View::parse(LIST).unwrap(), Records::default());
     records.merge(runs.iter().cloned());
     let live = runs.iter().filter(|it| it.as_of == 1000 * NOW).map(Run::id).collect();
     Story::of(&Vec::from_iter(records.runs()), &live, &view, 1000 * NOW)
@@ -122,7 +130,39 @@ fn a_paused_leader_does_not_date_the_election_that_replaced_it() {
         told(&runs),
         ["20 Member 2 was out of contact", "20 Member 3 took over from member 2", "90 Member 2 joined"]
     );
-    assert_eq!(story(&runs).entries[1].detail, "Cause: it is gone. The change took 100 ms.");
+    assert_eq!(story(&runs).entries[1].detail, "Cause, as member 3 saw it: it is gone. The change took 100 ms.");
+}
+
+#[test]
+fn a_paused_leader_is_an_outage_until_it_runs_again_or_is_replaced() {
+    let (paused, stood) = (founder(2).sees(20.0, 2, What::Paused(8000), false), "20 Member 2 stood still for 8");
+    assert_eq!(told(&[paused.clone(), founder(1), founder(3)]), [stood, "20 No quorum for 8"]);
+    let (deposed, took_over) = (paused.leaves(28.0).enters(28.1, 2, 3), "Member 3 took over from member 2");
+    let replaced_at = |at| told(&[deposed.clone(), founder(3).leaves(at - 0.1).enters(at, 2, 3)]);
+    assert_eq!(replaced_at(20.4), [stood, &format!("20 {took_over}")]);
+    assert_eq!(replaced_at(24.0), [stood, "20 No quorum for 4", &format!("24 {took_over}")]);
+    assert_eq!(told(&[deposed]), [stood, &format!("by 28 {took_over}")], "the others may have had a leader");
+}
+
+#[test]
+fn an_outage_begins_with_the_silence_of_the_leader_and_not_with_the_timeout() {
+    let outage = |survivor: Run, led_until| {
+        let survivor = survivor.leaves(30.0).sees(20.0, 2, What::Lost, false).enters(35.1, 2, 2);
+        let runs = [survivor, founder(2).heard_last(led_until), run(2, 34).enters(35.0, 2, 2)];
+        told(&runs).into_iter().find(|it| it.contains("quorum")).unwrap()
+    };
+    assert_eq!(outage(founder(1), 4), "20 No quorum for 15");
+    assert_eq!(outage(founder(1), 27), "27 No quorum for 8", "the survivor was cut off first");
+    assert_eq!(outage(founder(1).sees(20.0, 1, What::Paused(10_000), false), 4), "30 No quorum for 5");
+}
+
+#[test]
+fn an_outage_is_judged_by_the_list_of_its_time() {
+    let five = format!("{LIST}\nserver.4=d:1:2\nserver.5=e:1:2");
+    let member =
+        |id| founder(id).leaves(20.0).enters(30.0, 2, 2).sees(50.0, id, What::ListReplaced(five.clone()), false);
+    assert_eq!(told(&[2, 4, 5].map(member)), ["20 No quorum for 10", "30 Member 2 leads again"]);
+    assert_eq!(told(&[1, 2].map(member))[0], "20 Members 1 and 2 had no quorum for 10");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use foldhash::fast::FixedState;
 use ringkeeper_wire::base::limits::{ACCESS_REFUSAL_ROWS_MAX, ACCESS_REFUSAL_ROWS_PER_ADDRESS_MAX};
-use ringkeeper_wire::base::{Id, WallMs};
+use ringkeeper_wire::base::{Id, WallMs, path};
 
 use super::paths::{RefusedPath, RefusedPaths};
 use super::{AccessRules, Action, Denial, RecentRefusals, Requester};
@@ -90,7 +90,8 @@ pub(super) struct Refusals {
     row_indexes: BTreeMap<IpAddr, BTreeMap<RowKey, Vec<usize>>>,
     /// The number of refusals since [`Refusals::take_recent`], and the first of them.
     recent: Option<(u64, Refusal)>,
-    /// Only those that were enforced, at the client port.
+    /// Only those that were enforced, at the client port. Reads of the list of members do not count, because `status`
+    /// tries one at every run, and would warn of itself.
     pub enforced: RecentRefusals,
     /// The time of the last tick. Zero before the first one.
     now: WallMs,
@@ -112,7 +113,8 @@ impl Refusals {
         };
         let (address, ids_hash) = (requester.address.to_canonical(), FixedState::default().hash_one(requester.ids));
         let now = self.now;
-        if is_enforced && port == Port::Client {
+        let reads_list = matches!(what, Refused::Request(_, Action::Read, Some(it)) if it == path::CONFIG.as_bytes());
+        if is_enforced && port == Port::Client && !reads_list {
             self.enforced.add(now);
         }
         let new_row = || Refusal {

@@ -353,6 +353,10 @@ pub enum Seen {
     Added(String),
     Changed(String),
     Removed,
+    /// The whole list that was in force until then. The member is the one that records it.
+    ListReplaced(String),
+    /// The recording member itself did not run for so many milliseconds.
+    Paused(u64),
 }
 
 /// An election, as one member saw it.

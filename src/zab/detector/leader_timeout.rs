@@ -99,6 +99,11 @@ impl LeaderTimeout {
         self.silent_ms
     }
 
+    /// The silence at the last check. Zero if it is no longer than an ordinary gap between pings.
+    pub(crate) fn unusual_silence_ms(&self, leader: LeaderKind) -> u64 {
+        if self.silent_ms > self.limit_with_minimum(LATE_PINGS_TIMEOUT_MS, leader) { self.silent_ms } else { 0 }
+    }
+
     /// How long the leader may be silent. Late pings raise the limit to at most 1 s (`LATE_PINGS_TIMEOUT_MS`). That
     /// value also applies until enough pings have been measured.
     pub(crate) fn limit_ms(&self, leader: LeaderKind) -> u64 {

@@ -766,6 +766,11 @@ impl Learner {
         self.timeout.silent_ms(now)
     }
 
+    /// For diagnostics: the leader's silence at the last tick, or zero while its pings are not clearly late.
+    pub fn unusual_silence_ms(&self) -> u64 {
+        self.timeout.unusual_silence_ms(self.leader_kind())
+    }
+
     fn leader_kind(&self) -> LeaderKind {
         if self.leader_ability() == Ability::PlainZab { LeaderKind::PlainZab } else { LeaderKind::Ringkeeper }
     }

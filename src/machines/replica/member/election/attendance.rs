@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringkeeper_state::mail::{SIGHTINGS_KEPT, Seen, Sighting};
-use ringkeeper_wire::base::{Now, ServerId};
+use ringkeeper_wire::base::{Now, ServerId, WallMs};
 use ringkeeper_zab::View;
 
 use super::diagnostics::VOTER_REPLY_TIMEOUT_MS;
@@ -14,6 +14,9 @@ use crate::replica::member::role::Role;
 
 /// A new leader gives its voters this long to connect.
 const GRACE_MS: u64 = 4_000;
+
+/// A longer time between two ticks is recorded as a pause of this member.
+const PAUSE_MS_MIN: u64 = 2_000;
 
 /// What this member knows about another one at a tick.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,16 +47,33 @@ pub(crate) struct Attendance {
     /// The oldest is the first. Reports share the list.
     pub sightings: Arc<Vec<Sighting>>,
     contacts: BTreeMap<ServerId, Contact>,
-    /// The version of the last list of members, and its `server.N` lines.
-    list: Option<(i64, BTreeMap<ServerId, String>)>,
+    /// The list of members at the last tick.
+    list: Option<View>,
+    last_tick: Option<Now>,
 }
 
 impl Attendance {
     pub(crate) fn tick(&mut self, role: &Role, ensemble: &Ensemble, now: Now) {
-        let view = &ensemble.settings.view;
-        self.compare_list(view, now);
-        for id in view.members.keys().copied().filter(|id| *id != ensemble.settings.me) {
-            self.note(id, self.sign(id, role, ensemble, now), role.orders_writes(), now);
+        let (me, view) = (ensemble.settings.me, &ensemble.settings.view);
+        self.note_pause(me, now);
+        self.compare_list(me, view, now);
+        // A voter may wait for a silent leader until `syncLimit`. The last contact was before that silence.
+        let silent_ms = match role {
+            Role::Following(following) if view.is_voter(me) => following.learner.unusual_silence_ms(),
+            _ => 0,
+        };
+        let heard = Now { wall: WallMs(now.wall.0.saturating_sub_unsigned(silent_ms)), ..now };
+        for id in view.members.keys().copied().filter(|id| *id != me) {
+            let sign = self.sign(id, role, ensemble, now);
+            self.note(id, sign, role.orders_writes(), if sign == Sign::Leads { heard } else { now });
+        }
+    }
+
+    fn note_pause(&mut self, me: ServerId, now: Now) {
+        let Some(last) = self.last_tick.replace(now) else { return };
+        let paused_ms = now.mono.millis_since(last.mono);
+        if paused_ms >= PAUSE_MS_MIN {
+            self.record(Sighting { at: last.wall, member: me, seen: Seen::Paused(paused_ms), is_leading: false });
         }
     }
 
@@ -68,6 +88,8 @@ impl Attendance {
                     None if last.is_some_and(|(at, _)| now.mono.millis_since(at.mono) < led_ms) => Sign::Absent,
                     // An observer may learn from a follower.
                     None if !settings.view.is_voter(id) => Sign::Unwatched,
+                    // The former leader may be restarted before the grace is over.
+                    None if led_ms > VOTER_REPLY_TIMEOUT_MS && matches!(last, Some((_, Sign::Leads))) => Sign::Absent,
                     None if led_ms > GRACE_MS => Sign::Absent,
                     None => Sign::Pending,
                 }
@@ -110,18 +132,20 @@ impl Attendance {
         self.record(Sighting { at, member, seen, is_leading });
     }
 
-    fn compare_list(&mut self, view: &View, now: Now) {
-        if self.list.as_ref().is_some_and(|(version, _)| *version == view.version) {
+    fn compare_list(&mut self, me: ServerId, view: &View, now: Now) {
+        if self.list.as_ref().is_some_and(|it| it.version == view.version) {
             return;
         }
-        let lines = BTreeMap::from_iter(view.members.iter().map(|(id, it)| (*id, it.to_text())));
-        let Some((_, before)) = self.list.replace((view.version, lines.clone())) else { return };
+        let Some(former) = self.list.replace(view.clone()) else { return };
+        let [before, lines] =
+            [&former, view].map(|it| BTreeMap::from_iter(it.members.iter().map(|(id, it)| (*id, it.to_text()))));
+        let replaced = (!former.same_members(view)).then(|| (me, Seen::ListReplaced(former.to_text())));
         self.contacts.retain(|id, _| lines.contains_key(id));
         let new = lines.iter().filter(|(id, line)| before.get(id) != Some(line)).map(|(id, line)| {
             (*id, if before.contains_key(id) { Seen::Changed(line.clone()) } else { Seen::Added(line.clone()) })
         });
         let removed = before.keys().filter(|id| !lines.contains_key(id)).map(|id| (*id, Seen::Removed));
-        for (member, seen) in new.chain(removed) {
+        for (member, seen) in new.chain(removed).chain(replaced) {
             self.record(Sighting { at: now.wall, member, seen, is_leading: false });
         }
     }
@@ -137,7 +161,7 @@ impl Attendance {
 
 #[cfg(test)]
 mod tests {
-    use ringkeeper_wire::base::{Instant, WallMs};
+    use ringkeeper_wire::base::Instant;
 
     use super::Sign::*;
     use super::*;
@@ -178,10 +202,20 @@ mod tests {
     #[test]
     fn each_change_of_the_list_is_recorded_once() {
         let mut attendance = Attendance::default();
-        attendance.compare_list(&View::parse("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2").unwrap(), at(1));
+        let former = View::parse("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2").unwrap();
+        attendance.compare_list(ServerId(1), &former, at(1));
         let view = View { version: 7, ..View::parse("server.1=a:1:2\nserver.2=x:1:2\nserver.4=d:1:2").unwrap() };
-        (2..4).for_each(|ms| attendance.compare_list(&view, at(ms)));
+        (2..4).for_each(|ms| attendance.compare_list(ServerId(1), &view, at(ms)));
         let line = |id| view.members[&ServerId(id)].to_text();
-        assert_eq!(seen(&attendance), [(2, Seen::Changed(line(2))), (2, Seen::Added(line(4))), (2, Seen::Removed)]);
+        let changes =
+            [Seen::Changed(line(2)), Seen::Added(line(4)), Seen::Removed, Seen::ListReplaced(former.to_text())];
+        assert_eq!(seen(&attendance), changes.map(|it| (2, it)));
+    }
+
+    #[test]
+    fn a_long_time_without_a_tick_is_a_pause() {
+        let mut attendance = Attendance::default();
+        [5000, 5100, 6500, 14_500, 14_600].into_iter().for_each(|ms| attendance.note_pause(ServerId(1), at(ms)));
+        assert_eq!(seen(&attendance), [(6500, Seen::Paused(8000))]);
     }
 }
