@@ -410,13 +410,19 @@ def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
             assert "intact: 5 znodes" in backup("verify", directory)
         backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 20", "RK7018"])
         assert value_at(directory, hex(last.mzxid), server) == b"before the loss"
-        # Its zxids can pass the old ones without any restore.
-        with Server(APACHES_RULE) as empty, Following(directory, via=[with_identity_of(server, empty)]) as following:
-            while (newest := write(empty, b"after the loss")).mzxid <= last.mzxid:
-                pass
+
+
+def test_the_operator_chooses_a_state_when_zxids_have_risen_again_after_a_loss():
+    with Server(NO_RATE_LIMIT) as server, Server(NO_RATE_LIMIT) as empty, Server(NO_RATE_LIMIT) as spare, folder() as here:
+        directory = here / "current"
+        with Following(directory, via=[server]) as following:
+            last = [write(server, b"before the loss") for _ in range(3)][-1]
+            following.reach(last.mzxid)
+        with Following(directory, via=[with_identity_of(server, empty)]) as following:
+            newest = [write(empty, b"after the loss") for _ in range(6)][-1]
             following.reach(newest.mzxid)
-        assert value_at(directory, hex(newest.mzxid), server) == b"after the loss"
+        assert value_at(directory, hex(newest.mzxid), spare) == b"after the loss"
         for at, why in ([], "have lost data"), (["--at", hex(last.mzxid)], "occurs twice"):
-            said = backup("restore", directory, "--yes", *at, via=[server], fails=[why, "RK7018"])
-            before, after = (value_at(directory, it, server) for it in re.findall(r"--at (\S+Z)", said))
+            said = backup("restore", directory, "--yes", *at, via=[spare], fails=[why, "RK7018"])
+            before, after = (value_at(directory, it, spare) for it in re.findall(r"--at (\S+Z)", said))
             assert (before, after) == (b"before the loss", b"after the loss")
