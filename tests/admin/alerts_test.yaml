@@ -408,19 +408,18 @@ tests:
               summary: "The configuration files of bad1 have an error, or wait for a reload or a restart."
               runbook: ringkeeper help RingkeeperConfigurationNotInForce
 
-  # The refused client of `bad` moves to another member. `switched` goes from report mode to rules that refuse nothing.
+  # The refused client of `bad` moves to another member. The rules of `quiet` refuse only reads of the list of members.
   - interval: 1m
     input_series:
-      - {series: 'access_refusal_count{job="bad", instance="bad1"}', values: "0x4 0+20x3 60x6"}
-      - {series: 'access_refusal_count{job="bad", instance="bad2"}', values: "0x7 0+20x7"}
-      - {series: 'ringkeeper_access_enforced{job="bad", instance="bad1"}', values: "1x15"}
-      - {series: 'ringkeeper_access_enforced{job="bad", instance="bad2"}', values: "1x15"}
-      - {series: 'access_refusal_count{job="reporting", instance="reporting1"}', values: "0+20x15"}
-      - {series: 'ringkeeper_access_enforced{job="reporting", instance="reporting1"}', values: "0x15"}
-      - {series: 'access_refusal_count{job="burst", instance="burst1"}', values: "0x6 500x8"}
-      - {series: 'ringkeeper_access_enforced{job="burst", instance="burst1"}', values: "1x15"}
-      - {series: 'access_refusal_count{job="switched", instance="switched1"}', values: "0+20x10 200x4"}
-      - {series: 'ringkeeper_access_enforced{job="switched", instance="switched1"}', values: "0x10 1x4"}
+      - {series: 'ringkeeper_clock_seconds{job="bad", instance="bad1"}', values: "6000+60x15"}
+      - {series: 'ringkeeper_clock_seconds{job="bad", instance="bad2"}', values: "6000+60x15"}
+      - {series: 'ringkeeper_last_access_refusal_seconds{job="bad", instance="bad1"}', values: "0x4 6300+60x2 6420x7"}
+      - {series: 'ringkeeper_last_access_refusal_seconds{job="bad", instance="bad2"}', values: "0x7 6480+60x7"}
+      - {series: 'ringkeeper_clock_seconds{job="quiet", instance="quiet1"}', values: "6000+60x15"}
+      - {series: 'access_refusal_count{job="quiet", instance="quiet1"}', values: "0+20x15"}
+      - {series: 'ringkeeper_last_access_refusal_seconds{job="quiet", instance="quiet1"}', values: "0x15"}
+      - {series: 'ringkeeper_clock_seconds{job="burst", instance="burst1"}', values: "6000+60x15"}
+      - {series: 'ringkeeper_last_access_refusal_seconds{job="burst", instance="burst1"}', values: "0x6 6420x8"}
     alert_rule_test:
       - alertname: RingkeeperAccessRefusals
         eval_time: 12m

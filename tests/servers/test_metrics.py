@@ -223,6 +223,7 @@ def test_the_connection_throttle(make):
 
 
 def test_logins(make, tmp_path):
+    began = time.time()
     (rules := tmp_path / "access.toml").write_text('[subtrees]\n"/closed" = []\n')
     server = make(settings=f"ensembleAuthName=ours\nringkeeper.maxClientIdentities=2\nringkeeper.accessFile={rules}\n"
                            "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n"
@@ -242,7 +243,17 @@ def test_logins(make, tmp_path):
             send(client, (wire.SASL, wire.buffer(b"")), (wire.SASL, wire.buffer(b'username="me",response=wrong')))
             assert is_closed(client.link)
     shows(server, ensemble_auth_success=2, ensemble_auth_skip=3, ensemble_auth_fail=1, access_refusal_count=1, limit_identities=1,
-          sasl_failed_logins_in_a_row=2, sasl_failing_addresses=1, ringkeeper_access_enforced=1)
+          sasl_failed_logins_in_a_row=2, sasl_failing_addresses=1,
+          ringkeeper_last_access_refusal_seconds=Between(began - 5, time.time() + 5))
+
+
+@pytest.mark.parametrize(("mode", "path"), [("enforce", "/zookeeper/config"), ("report", "/closed")])
+def test_a_harmless_refusal_feeds_no_alert(make, tmp_path, mode, path):
+    (rules := tmp_path / "access.toml").write_text('[subtrees]\n"/" = []\n')
+    server = make(settings=f"ringkeeper.accessFile={rules}\nringkeeper.accessMode={mode}\n")[1]
+    with server.connect() as client:
+        keeper.call(client, wire.GET_DATA, wire.string(path) + b"\0")
+    has(server, access_refusal_count=1, ringkeeper_last_access_refusal_seconds=0)
 
 
 def test_limits_of_requests(make):
@@ -314,7 +325,7 @@ def test_the_process_and_its_settings(make):
               ringkeeper_executor_cpu_wait_seconds_total=dict.fromkeys(executors, ANY),
               ringkeeper_executor_turn_seconds=dict.fromkeys(executors, timed),
               ringkeeper_executor_mailbox_wait_seconds=dict.fromkeys(executors, Totals(ANY)))
-    has(server, ringkeeper_configuration_not_in_force=0, ringkeeper_access_enforced=0)
+    has(server, ringkeeper_configuration_not_in_force=0)
     server.settings += "ringkeeper.shards=3\n"
     server.write_configuration()
     server.process.send_signal(signal.SIGHUP)

@@ -244,10 +244,7 @@ groups:
 
       # The counter includes what report mode would refuse. `for` is longer than the range, so those never fire the alert, nor does one burst.
       - alert: RingkeeperAccessRefusals
-        expr: |
-          sum by (job, namespace) (
-            (increase(access_refusal_count[3m]) > 0 or increase(access_refusal_count_total[3m]) > 0)
-            and on (job, namespace, instance) ringkeeper_access_enforced == 1)
+        expr: count by (job, namespace) (ringkeeper_clock_seconds - ringkeeper_last_access_refusal_seconds < 180)
         for: 5m
         labels:
           severity: warning

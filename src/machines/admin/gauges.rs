@@ -164,7 +164,7 @@ pub(super) static PROMETHEUS_ONLY_GAUGES: &[Gauge] = &[
     gauge("ringkeeper_quorum_at_risk", |it| integer(it.is_quorum_at_risk()?), "leader: 1 if the failure of one more voter can stop writes"),
     gauge("ringkeeper_writes_missing", |it| integer(it.replica.member.as_ref()?.missing_writes.is_some()), "1 while this member refuses its leader, because the leader lacks acknowledged writes that this member has"),
     gauge("ringkeeper_configuration_not_in_force", |it| integer(!it.replica.host.configuration_differences.is_empty()), "1 if zoo.cfg or an access file has an error, or a change that waits for a reload or a restart"),
-    gauge("ringkeeper_access_enforced", |it| integer(it.shards.iter().any(|shard| shard.enforces_access_rules)), "1 if the server has an access file in enforce mode"),
+    gauge("ringkeeper_last_access_refusal_seconds", |it| integer(it.shards.iter().filter_map(|shard| shard.recent_refusals.last_second()).max().unwrap_or(0)), "when the enforced access rules last refused a client, as Unix time; 0 if they have not"),
     gauge("ringkeeper_zxid", |it| integer(it.replica.last_zxid.0), "the last committed zxid"),
     gauge("ringkeeper_epoch", |it| integer(it.replica.last_zxid.epoch()), "the epoch of the last committed zxid"),
     gauge("ringkeeper_tick_seconds", |it| float(it.setting("tickTime")? / 1000.0), "the setting tickTime"),

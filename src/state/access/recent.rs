@@ -19,6 +19,11 @@ impl RecentRefusals {
         }
     }
 
+    /// The second of the last refusal, as Unix time.
+    pub fn last_second(&self) -> Option<i64> {
+        self.0[0]
+    }
+
     /// Whether the refusals of all these shards together continue.
     pub fn continue_in(shards: impl Iterator<Item = RecentRefusals>, now: WallMs) -> bool {
         let is_recent = |second: &i64| (now.0 / 1000 - second).abs() < WINDOW_SECONDS;

@@ -90,8 +90,9 @@ pub(super) struct Refusals {
     row_indexes: BTreeMap<IpAddr, BTreeMap<RowKey, Vec<usize>>>,
     /// The number of refusals since [`Refusals::take_recent`], and the first of them.
     recent: Option<(u64, Refusal)>,
-    /// Only those that were enforced, at the client port. Reads of the list of members do not count, because `status`
-    /// tries one at every run, and would warn of itself.
+    /// The refusals that may keep an application from working. Both the warning and the alert follow from them. They
+    /// are those that were enforced at the client port, except reads of the list of members: `status` and Curator try
+    /// such a read with every session, and go on with their own addresses if it fails.
     pub enforced: RecentRefusals,
     /// The time of the last tick. Zero before the first one.
     now: WallMs,

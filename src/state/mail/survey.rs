@@ -119,8 +119,6 @@ pub struct ShardReport {
     pub auth_failed: u64,
     /// When the enforced access rules last refused clients.
     pub recent_refusals: crate::access::RecentRefusals,
-    /// There is an access file, and its mode is `enforce`.
-    pub enforces_access_rules: bool,
     /// Data watches plus child watches.
     pub watch_count: u64,
     /// Memory that clients take: buffers, waiting requests, watches, identities.

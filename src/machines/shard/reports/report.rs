@@ -54,7 +54,6 @@ impl Shard {
                 .as_ref()
                 .and_then(|it| it.recent_refusals())
                 .unwrap_or_default(),
-            enforces_access_rules: self.clients.access.enforcer.as_ref().is_some_and(|it| it.enforced().is_some()),
             watch_count: self.clients.watches.watch_count() as u64,
             client_memory_bytes: (self.clients.memory() + self.committed.listings.memory()) as u64,
             client_turn_nanos_max: self.clients.budget.turn_cost_max(),
