@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use ringkeeper_state::mail::Seen;
 use ringkeeper_zab::View;
 
-use super::records::{Entrance, Run, RunId, Wait, What};
+use super::records::{Entrance, Run, RunId, Wait};
 
 /// Two members may record the same event this far apart.
 pub(super) const TOLERANCE_MS: i64 = 2000;
@@ -29,7 +30,7 @@ impl Stay<'_> {
     /// When it ended with `next`. That is at the leader's last word, if the member then waited through a long silence.
     fn ended(&self, next: &Wait) -> i64 {
         let (leader, span) = (self.entrance.leader, self.entrance.at..next.began.saturating_sub(OUTAGE_MS_MIN));
-        let mut losses = self.run.sightings.iter().filter(|it| it.member == leader && it.what == What::Lost);
+        let mut losses = self.run.sightings.iter().filter(|it| it.member == leader && it.what == Seen::Lost);
         // A member that was paused itself cannot tell whether the leader was silent.
         let was_awake = |since: &i64| self.run.pauses().all(|it| it.end <= *since || it.start >= next.began);
         losses.rfind(|it| span.contains(&it.at)).map(|it| it.at).filter(was_awake).unwrap_or(next.began)

@@ -54,21 +54,8 @@ pub(super) struct Entrance {
 pub(super) struct Sighting {
     pub at: i64,
     pub member: i64,
-    pub what: What,
+    pub what: Seen,
     pub is_leading: bool,
-}
-
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum What {
-    Lost,
-    Missing,
-    Joined,
-    Added(String),
-    Changed(String),
-    Removed,
-    ListReplaced(String),
-    Paused(u64),
 }
 
 impl Run {
@@ -89,16 +76,7 @@ impl Run {
             at: it.at.0,
             member: it.member.0,
             is_leading: it.is_leading,
-            what: match it.seen.clone() {
-                Seen::Lost => What::Lost,
-                Seen::Missing => What::Missing,
-                Seen::Joined => What::Joined,
-                Seen::Added(line) => What::Added(line),
-                Seen::Changed(line) => What::Changed(line),
-                Seen::Removed => What::Removed,
-                Seen::ListReplaced(list) => What::ListReplaced(list),
-                Seen::Paused(ms) => What::Paused(ms),
-            },
+            what: it.seen.clone(),
         };
         // The replica records its first election only when that ends.
         let first =
@@ -121,7 +99,7 @@ impl Run {
     /// The list of members that this process had at that time.
     pub(super) fn list_at(&self, at: i64) -> Option<View> {
         let replaced_later = self.sightings.iter().filter(|it| it.at > at).find_map(|it| match &it.what {
-            What::ListReplaced(list) => Some(list),
+            Seen::ListReplaced(list) => Some(list),
             _ => None,
         });
         View::parse(replaced_later.unwrap_or(&self.list)).ok()
@@ -130,7 +108,7 @@ impl Run {
     /// The times in which this process did not run.
     pub(super) fn pauses(&self) -> impl Iterator<Item = Range<i64>> {
         self.sightings.iter().filter_map(|it| match it.what {
-            What::Paused(ms) => Some(it.at..it.at.saturating_add_unsigned(ms)),
+            Seen::Paused(ms) => Some(it.at..it.at.saturating_add_unsigned(ms)),
             _ => None,
         })
     }

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_remote::findings::server_list;
+use ringkeeper_state::mail::Seen;
 use ringkeeper_zab::View;
 use serde::Serialize;
 
 use super::epochs::{self, Epoch, Gap, OUTAGE_MS_MIN, TOLERANCE_MS};
-use super::records::{RUNS_PER_MEMBER_MAX, Run, RunId, What};
+use super::records::{RUNS_PER_MEMBER_MAX, Run, RunId};
 
 const ENTRIES_MAX: usize = 200;
 
@@ -212,10 +213,10 @@ impl Story {
         let mut lines = BTreeMap::new();
         for it in sightings {
             let (what, line) = match &it.what {
-                What::Added(line) => ("was added to the list", &**line),
-                What::Changed(line) => ("was changed in the list", &**line),
-                What::Removed => ("was taken off the list", ""),
-                What::Lost | What::Missing | What::Joined | What::ListReplaced(_) | What::Paused(_) => continue,
+                Seen::Added(line) => ("was added to the list", &**line),
+                Seen::Changed(line) => ("was changed in the list", &**line),
+                Seen::Removed => ("was taken off the list", ""),
+                Seen::Lost | Seen::Missing | Seen::Joined | Seen::ListReplaced(_) | Seen::Paused(_) => continue,
             };
             if lines.insert(it.member, line) != Some(line) {
                 let title = format!("Member {} {what}", it.member);
@@ -283,13 +284,13 @@ fn reports_of(run: &Run) -> Vec<Report<'_>> {
     }
     reports.extend(run.sightings.iter().filter_map(|it| {
         let kind = match it.what {
-            What::Lost | What::Missing => Kind::Down,
-            What::Joined => Kind::Up,
-            What::Added(_) | What::Changed(_) | What::Removed | What::ListReplaced(_) | What::Paused(_) => return None,
+            Seen::Lost | Seen::Missing => Kind::Down,
+            Seen::Joined => Kind::Up,
+            Seen::Added(_) | Seen::Changed(_) | Seen::Removed | Seen::ListReplaced(_) | Seen::Paused(_) => return None,
         };
         Some(Report {
             member: it.member,
-            is_exact: it.what != What::Missing,
+            is_exact: it.what != Seen::Missing,
             is_trusted: it.is_leading,
             ..own(it.at, kind)
         })

@@ -1,8 +1,9 @@
 //! The timeline of outages, from made-up records of three voters. Times are in seconds.
 
+use ringkeeper_state::mail::Seen;
 use ringkeeper_zab::View;
 
-use super::records::{Entrance, RUNS_PER_MEMBER_MAX, Records, Run, Sighting, Wait, What};
+use super::records::{Entrance, RUNS_PER_MEMBER_MAX, Records, Run, Sighting, Wait};
 use super::story::{Kind, Story};
 
 const NOW: i64 = 1000;
@@ -37,7 +38,7 @@ impl Run {
         self
     }
 
-    fn sees(mut self, at: f64, member: i64, what: What, is_leading: bool) -> Run {
+    fn sees(mut self, at: f64, member: i64, what: Seen, is_leading: bool) -> Run {
         self.sightings.push(Sighting { at: ms(at), member, what, is_leading });
         self
     }
@@ -71,7 +72,7 @@ fn founder(member: i64) -> Run {
 
 #[test]
 fn two_lost_followers_are_an_outage_and_the_new_leader_follows_it() {
-    let leader = founder(2).sees(20.0, 3, What::Lost, true).sees(29.9, 1, What::Lost, false).leaves(30.0);
+    let leader = founder(2).sees(20.0, 3, Seen::Lost, true).sees(29.9, 1, Seen::Lost, false).leaves(30.0);
     let runs = [
         leader.enters(46.1, 2, 3),
         founder(1).heard_last(22),
@@ -94,9 +95,9 @@ fn two_lost_followers_are_an_outage_and_the_new_leader_follows_it() {
 
 #[test]
 fn two_leaders_die_in_turn() {
-    let second = founder(3).leaves(20.0).enters(20.1, 2, 3).sees(19.9, 2, What::Lost, true).heard_last(26);
+    let second = founder(3).leaves(20.0).enters(20.1, 2, 3).sees(19.9, 2, Seen::Lost, true).heard_last(26);
     let survivor = founder(1).leaves(20.0).enters(20.1, 2, 3).leaves(30.0);
-    let survivor = survivor.sees(29.9, 3, What::Lost, false).sees(31.0, 2, What::Missing, false);
+    let survivor = survivor.sees(29.9, 3, Seen::Lost, false).sees(31.0, 2, Seen::Missing, false);
     let before = ["19 Member 2 went down", "20 Member 3 took over from member 2", "29 Member 3 went down"];
     let during = [founder(2).heard_last(4), second.clone(), survivor.clone()];
     assert_eq!(told(&during), [&before[..], &["30 Member 1 has had no quorum for 970"]].concat());
@@ -108,10 +109,10 @@ fn two_leaders_die_in_turn() {
 
 #[test]
 fn a_member_that_is_cut_off_claims_no_outage_of_the_ensemble() {
-    let alone = founder(1).leaves(20.0).sees(19.0, 2, What::Lost, false).sees(21.0, 3, What::Missing, false);
+    let alone = founder(1).leaves(20.0).sees(19.0, 2, Seen::Lost, false).sees(21.0, 3, Seen::Missing, false);
     assert!(told(std::slice::from_ref(&alone)).contains(&"20 Member 1 has had no quorum for 980".to_owned()));
     assert_eq!(story(std::slice::from_ref(&alone)).unheard, ["2", "3"]);
-    let others = [founder(2).sees(19.5, 1, What::Lost, true), founder(3)];
+    let others = [founder(2).sees(19.5, 1, Seen::Lost, true), founder(3)];
     assert_eq!(told(&[&others[..], std::slice::from_ref(&alone)].concat()), ["19 Member 1 was out of contact"]);
     assert_eq!(
         told(&[&others[..], &[alone.enters(60.0, 1, 2)]].concat()),
@@ -124,7 +125,7 @@ fn a_paused_leader_does_not_date_the_election_that_replaced_it() {
     let runs = [
         founder(2).leaves(90.0).enters(90.5, 2, 3),
         founder(1).leaves(20.0).enters(20.3, 2, 3),
-        founder(3).leaves(20.1).enters(20.2, 2, 3).sees(20.0, 2, What::Lost, true),
+        founder(3).leaves(20.1).enters(20.2, 2, 3).sees(20.0, 2, Seen::Lost, true),
     ];
     assert_eq!(
         told(&runs),
@@ -135,7 +136,7 @@ fn a_paused_leader_does_not_date_the_election_that_replaced_it() {
 
 #[test]
 fn a_paused_leader_is_an_outage_until_it_runs_again_or_is_replaced() {
-    let (paused, stood) = (founder(2).sees(20.0, 2, What::Paused(8000), false), "20 Member 2 stood still for 8");
+    let (paused, stood) = (founder(2).sees(20.0, 2, Seen::Paused(8000), false), "20 Member 2 stood still for 8");
     assert_eq!(told(&[paused.clone(), founder(1), founder(3)]), [stood, "20 No quorum for 8"]);
     let (deposed, took_over) = (paused.leaves(28.0).enters(28.1, 2, 3), "Member 3 took over from member 2");
     let replaced_at = |at| told(&[deposed.clone(), founder(3).leaves(at - 0.1).enters(at, 2, 3)]);
@@ -147,20 +148,20 @@ fn a_paused_leader_is_an_outage_until_it_runs_again_or_is_replaced() {
 #[test]
 fn an_outage_begins_with_the_silence_of_the_leader_and_not_with_the_timeout() {
     let outage = |survivor: Run, led_until| {
-        let survivor = survivor.leaves(30.0).sees(20.0, 2, What::Lost, false).enters(35.1, 2, 2);
+        let survivor = survivor.leaves(30.0).sees(20.0, 2, Seen::Lost, false).enters(35.1, 2, 2);
         let runs = [survivor, founder(2).heard_last(led_until), run(2, 34).enters(35.0, 2, 2)];
         told(&runs).into_iter().find(|it| it.contains("quorum")).unwrap()
     };
     assert_eq!(outage(founder(1), 4), "20 No quorum for 15");
     assert_eq!(outage(founder(1), 27), "27 No quorum for 8", "the survivor was cut off first");
-    assert_eq!(outage(founder(1).sees(20.0, 1, What::Paused(10_000), false), 4), "30 No quorum for 5");
+    assert_eq!(outage(founder(1).sees(20.0, 1, Seen::Paused(10_000), false), 4), "30 No quorum for 5");
 }
 
 #[test]
 fn an_outage_is_judged_by_the_list_of_its_time() {
     let five = format!("{LIST}\nserver.4=d:1:2\nserver.5=e:1:2");
     let member =
-        |id| founder(id).leaves(20.0).enters(30.0, 2, 2).sees(50.0, id, What::ListReplaced(five.clone()), false);
+        |id| founder(id).leaves(20.0).enters(30.0, 2, 2).sees(50.0, id, Seen::ListReplaced(five.clone()), false);
     assert_eq!(told(&[2, 4, 5].map(member)), ["20 No quorum for 10", "30 Member 2 leads again"]);
     assert_eq!(told(&[1, 2].map(member))[0], "20 Members 1 and 2 had no quorum for 10");
 }
@@ -175,7 +176,7 @@ fn a_returning_member_does_not_date_the_election() {
 
 #[test]
 fn after_a_restart_of_all_members_the_beginning_is_not_known() {
-    let runs = [run(1, 20).sees(21.0, 2, What::Missing, false).enters(40.1, 7, 2), run(2, 39).enters(40.0, 7, 2)];
+    let runs = [run(1, 20).sees(21.0, 2, Seen::Missing, false).enters(40.1, 7, 2), run(2, 39).enters(40.0, 7, 2)];
     let expected = ["20 Nothing earlier is known", "by 20 No quorum for 20", "20 Member 1 started"];
     assert_eq!(told(&runs)[..3], expected);
     assert_eq!(told(&runs)[3], "by 21 Member 2 was not reachable");
@@ -183,7 +184,7 @@ fn after_a_restart_of_all_members_the_beginning_is_not_known() {
 
 #[test]
 fn a_change_of_the_list_has_the_time_of_its_first_record() {
-    let runs = [founder(1).sees(70.0, 4, What::Removed, false), founder(2).sees(20.0, 4, What::Removed, false)];
+    let runs = [founder(1).sees(70.0, 4, Seen::Removed, false), founder(2).sees(20.0, 4, Seen::Removed, false)];
     assert_eq!(told(&runs), ["20 Member 4 was taken off the list"]);
 }
 

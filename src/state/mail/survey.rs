@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringkeeper_wire::base::{ServerId, SessionId, WallMs, Zxid};
+use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::metrics::{Metrics, Summary};
@@ -339,7 +340,9 @@ pub struct Sighting {
     pub is_leading: bool,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// Consoles exchange this as JSON.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Seen {
     /// The time is that of the last contact.
     Lost,
