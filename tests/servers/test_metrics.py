@@ -252,7 +252,7 @@ def test_a_harmless_refusal_feeds_no_alert(make, tmp_path, mode, path):
     (rules := tmp_path / "access.toml").write_text('[subtrees]\n"/" = []\n')
     server = make(settings=f"ringkeeper.accessFile={rules}\nringkeeper.accessMode={mode}\n")[1]
     with server.connect() as client:
-        keeper.call(client, wire.GET_DATA, wire.string(path) + b"\0")
+        keeper.call(client, wire.GET_DATA, wire.path_watch(path))
     has(server, access_refusal_count=1, ringkeeper_last_access_refusal_seconds=0)
 
 

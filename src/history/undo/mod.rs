@@ -211,18 +211,18 @@ impl Plan {
         }
     }
 
-    /// A checksum of what the plan writes and overwrites. It uses zxids, because the version of a recreated znode
+    /// Whether both plans write and overwrite the same. It compares zxids, because the version of a recreated znode
     /// starts at 0 again.
-    pub fn fingerprint(&self) -> u32 {
-        self.differences.iter().fold(0, |sum, difference| {
-            let versions = |it: &Znode| (it.stat.czxid, it.stat.mzxid, it.stat.aversion);
+    pub fn has_writes_of(&self, other: &Plan) -> bool {
+        fn essence(difference: &Difference) -> (&str, [Option<(Zxid, Zxid, i32)>; 2]) {
             let sides = match difference {
-                Difference::Create(then) => (None, Some(versions(then))),
-                Difference::Change { now, then, .. } => (Some(versions(now)), Some(versions(then))),
-                Difference::Delete(now) => (Some(versions(now)), None),
+                Difference::Create(then) => [None, Some(then)],
+                Difference::Change { now, then, .. } => [Some(&**now), Some(then)],
+                Difference::Delete(now) => [Some(now), None],
             };
-            crc32c::crc32c_append(sum, format!("{:?}{sides:?}", difference.path()).as_bytes())
-        })
+            (difference.path(), sides.map(|side| side.map(|it| (it.stat.czxid, it.stat.mzxid, it.stat.aversion))))
+        }
+        self.differences.iter().map(essence).eq(other.differences.iter().map(essence))
     }
 
     /// `2 created, 1 changed, 0 deleted`

@@ -12,6 +12,7 @@
 //! An old ACL may forbid the undo itself, as `world:anyone:r` on a parent does. The undo then adds a temporary ACL
 //! entry for the user, called a *loan*, and removes it in step 4.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -180,10 +181,14 @@ impl Plan {
                 Difference::Delete(it) => (path::parent(&it.path), Perms::DELETE),
                 Difference::Change { then, sets_value, .. } => (sets_value.then_some(&*then.path), Perms::WRITE),
             };
-            path.into_iter().for_each(|path| *needed_perms.entry(path).or_default() |= permission);
             // The undo needs no permission on higher ancestors. They still get an entry, which delays any widening of
-            // their ACLs to step 4, because reading them reveals the names of children.
-            upwards(difference.path()).skip(1).for_each(|ancestor| _ = needed_perms.entry(ancestor).or_default());
+            // their ACLs to step 4, because reading them reveals the names of children. Where an ancestor has an entry,
+            // all above it have one.
+            for ancestor in upwards(difference.path()).skip(1) {
+                let Entry::Vacant(entry) = needed_perms.entry(ancestor) else { break };
+                entry.insert(0);
+            }
+            path.into_iter().for_each(|path| *needed_perms.entry(path).or_default() |= permission);
         }
         // One list for each of the four steps.
         let [mut narrowing, mut writes, mut deletions, mut final_acls] = [const { Vec::new() }; 4];
