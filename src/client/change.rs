@@ -1,5 +1,7 @@
 //! The client's write requests: create, set and delete, sent singly or together in a multi.
 
+use std::borrow::Cow;
+
 use ringkeeper_wire::base::{Acl, OPEN_ACL, Stat};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{multi_end, multi_header};
@@ -90,7 +92,7 @@ impl Change {
     }
 
     /// The path with the chroot in front. `None` if the path is malformed.
-    pub(super) fn server_path(&self, options: &Options) -> Option<String> {
+    pub(super) fn server_path(&self, options: &Options) -> Option<Cow<'_, str>> {
         let is_sequential =
             matches!(self, Change::Create(node) if node.is_sequential && node.lifetime != Lifetime::Container);
         options.checked_server_path(self.path(), is_sequential)
@@ -140,7 +142,7 @@ impl Client {
 
     /// Makes all changes or none.
     pub fn multi(&self, changes: &[Change]) -> Pending<Result<Vec<Done>, Refusal>> {
-        let paths: Vec<String> = changes.iter().map_while(|change| change.server_path(self.options())).collect();
+        let paths: Vec<_> = changes.iter().map_while(|change| change.server_path(self.options())).collect();
         if paths.len() < changes.len() {
             // The change at the index `paths.len()` has a malformed path, so nothing is sent. The decoder is a plain
             // function and cannot capture that index, so the index is passed to it as a made-up reply.

@@ -35,7 +35,7 @@ const KEEPER_WRITES: u8 = 0x18;
 impl Client {
     pub fn abilities(&self) -> Result<Abilities, Error> {
         let asked = [announced::FEATURES, announced::FEATURE_FLAGS];
-        let [features, flags] = asked.map(|path| self.read(OpCode::GetData, path.to_owned(), None, node));
+        let [features, flags] = asked.map(|path| self.read(OpCode::GetData, path, None, node));
         // On a server without extensions, the path is missing, or is a user's znode whose ACL may deny the read.
         let data = |pending: Pending<super::Node>| match pending.wait() {
             Err(Error::Refused(_)) => Ok(Vec::new()),
@@ -71,7 +71,7 @@ impl Client {
     pub fn delete_tree(&self, path: &str, limit: usize) -> Pending<()> {
         self.with_server_path(path, |path| {
             let encode = |w: &mut Writer<'_>| {
-                w.text(&path);
+                w.text(path);
                 w.i32(i32::try_from(limit).unwrap_or(i32::MAX));
             };
             self.submit_as((OpCode::Delete, Extension::RemoveRecursive.code()), None, encode, |_, _| Ok(()))

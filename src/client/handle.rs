@@ -113,9 +113,9 @@ impl Client {
     }
 
     /// Makes a request with the server's form of `path`, if that path is well-formed.
-    pub(super) fn with_server_path<T>(&self, path: &str, request: impl FnOnce(String) -> Pending<T>) -> Pending<T> {
+    pub(super) fn with_server_path<T>(&self, path: &str, request: impl FnOnce(&str) -> Pending<T>) -> Pending<T> {
         match self.options().checked_server_path(path, false) {
-            Some(server_path) => request(server_path),
+            Some(server_path) => request(&server_path),
             None => self.bad_path_reply(),
         }
     }

@@ -1,5 +1,6 @@
 //! The options of a client: servers, chroot, TLS, login and timeouts.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use ringkeeper_auth::sasl::{Keytab, User};
@@ -67,15 +68,14 @@ impl Options {
 
     /// As [`Options::server_path`]; `None` if `path` is relative or has an empty component. The server validates the
     /// characters, because ClickHouse Keeper allows more of them.
-    pub(crate) fn checked_server_path(&self, path: &str, is_sequential: bool) -> Option<String> {
-        if !path.starts_with('/') || path.contains("//") {
-            return None;
-        }
-        if is_sequential {
-            // The server appends a number, so even "/" keeps its slash.
-            return Some(format!("{}{path}", self.chroot));
-        }
-        (path == "/" || !path.ends_with('/')).then(|| self.server_path(path))
+    pub(crate) fn checked_server_path<'a>(&self, path: &'a str, is_sequential: bool) -> Option<Cow<'a, str>> {
+        // The server appends a number to a sequential path, so even "/" keeps its slash.
+        let has_name = is_sequential || path == "/" || !path.ends_with('/');
+        (path.starts_with('/') && has_name && !path.contains("//")).then(|| match &*self.chroot {
+            "" => path.into(),
+            chroot if is_sequential => [chroot, path].concat().into(),
+            _ => self.server_path(path).into(),
+        })
     }
 
     /// Strips the chroot from a path. A path outside the chroot stays as it is.

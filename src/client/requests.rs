@@ -44,7 +44,7 @@ impl Client {
 
     /// Reads `/zookeeper/config`, regardless of the chroot.
     pub fn config(&self, watch: bool) -> Pending<Node> {
-        self.read(OpCode::GetData, path::CONFIG.to_owned(), watch.then_some(Watch::Data), node)
+        self.read(OpCode::GetData, path::CONFIG, watch.then_some(Watch::Data), node)
     }
 
     /// The watch is set on a znode that does not exist, too.
@@ -96,9 +96,9 @@ impl Client {
     /// Sets a persistent watch. Changes that happen while the client is disconnected are not reported.
     pub fn add_watch(&self, path: &str, is_recursive: bool) -> Pending<()> {
         self.with_server_path(path, |path| {
-            let watch = (path.clone(), if is_recursive { Watch::Recursive } else { Watch::Persistent });
+            let watch = (path.to_owned(), if is_recursive { Watch::Recursive } else { Watch::Persistent });
             let encode = |w: &mut Writer<'_>| {
-                w.text(&path);
+                w.text(path);
                 w.i32(is_recursive.into());
             };
             self.submit(OpCode::AddWatch, Some(watch), encode, |_, _| Ok(()))
@@ -135,15 +135,15 @@ impl Client {
     pub(super) fn read<T>(
         &self,
         op: OpCode,
-        server_path: String,
+        server_path: &str,
         watch: Option<Watch>,
         decode: Decode<T>,
     ) -> Pending<T> {
         let encode = |w: &mut Writer<'_>| {
-            w.text(&server_path);
+            w.text(server_path);
             w.bool(watch.is_some());
         };
-        self.submit(op, watch.map(|watch| (server_path.clone(), watch)), encode, decode)
+        self.submit(op, watch.map(|watch| (server_path.to_owned(), watch)), encode, decode)
     }
 
     /// A request whose record begins with a path.
@@ -156,7 +156,7 @@ impl Client {
     ) -> Pending<T> {
         self.with_server_path(path, |path| {
             let encode = |w: &mut Writer<'_>| {
-                w.text(&path);
+                w.text(path);
                 rest(w);
             };
             self.submit(op, None, encode, decode)

@@ -1,5 +1,7 @@
 //! Applies any number of changes for shell commands, split into multis that are small enough for every server.
 
+use std::borrow::Cow;
+
 use ringkeeper_client::{Change, Client, Error, NewNode, Refusal};
 use ringkeeper_wire::base::{Acl, ErrorCode};
 
@@ -48,7 +50,7 @@ pub(super) fn apply(client: &Client, changes: &[Change]) -> Outcome {
         let so_far = format!("{done} of {} changes are made", changes.len());
         let batch = &changes[done..][..batch_len(&changes[done..])];
         signals::check().inspect_err(|_| note(&so_far))?;
-        commit(client, batch.to_vec()).map_err(|failure| failure.hint(&so_far))?;
+        commit(client, batch.into()).map_err(|failure| failure.hint(&so_far))?;
         progress.report_if_due(|| so_far);
         done += batch.len();
     }
@@ -57,7 +59,7 @@ pub(super) fn apply(client: &Client, changes: &[Change]) -> Outcome {
 }
 
 /// Commits one multi. If a znode to delete is already gone, retries without that deletion.
-fn commit(client: &Client, mut batch: Vec<Change>) -> Outcome {
+fn commit(client: &Client, mut batch: Cow<'_, [Change]>) -> Outcome {
     while !batch.is_empty()
         && let Err(Refusal { index, error }) = client.multi(&batch).wait()?
     {
@@ -65,7 +67,7 @@ fn commit(client: &Client, mut batch: Vec<Change>) -> Outcome {
             Some(Change::Delete { version: ringkeeper_client::ANY_VERSION, .. })
                 if error == Error::Refused(ErrorCode::NoNode) =>
             {
-                batch.remove(index)
+                batch.to_mut().remove(index)
             }
             change => return Err(error).about(change.map_or("the transaction", Change::path)),
         };

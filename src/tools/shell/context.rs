@@ -1,5 +1,6 @@
 //! The state that all commands share: the session, the current znode, and the confirmation of changes.
 
+use std::fmt::Display;
 use std::cell::RefCell;
 use std::io::{self, IsTerminal};
 use std::rc::Rc;
@@ -70,7 +71,7 @@ impl Shell {
     }
 
     /// Every write must be checked here first. Fails under `--read-only`, and returns false in a dry run.
-    pub(crate) fn may_write<'a>(&self, changes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Outcome<bool> {
+    pub(crate) fn may_write<'a>(&self, changes: impl IntoIterator<Item = (&'a str, impl Display)>) -> Outcome<bool> {
         if self.options.accepts_read_only && !self.flags.dry_run {
             return Err(Kind::Denied.because("this shell was started with --read-only"));
         }
@@ -80,7 +81,7 @@ impl Shell {
     /// Returns true, except in a dry run. A dry run prints the changes, each a verb and a path, and returns false.
     pub(crate) fn proceed_unless_dry_run<'a>(
         &self,
-        changes: impl IntoIterator<Item = (&'a str, &'a str)>,
+        changes: impl IntoIterator<Item = (&'a str, impl Display)>,
     ) -> Outcome<bool> {
         if self.flags.dry_run {
             let rows = changes.into_iter().map(|(verb, path)| vec![Cell::text(verb), Cell::text(path)]);

@@ -224,19 +224,18 @@ fn transfer(
         znodes::check_parent(client, root)?;
         znodes::check_exposure(client, root, [&old, new], &steps, deletes)?;
     }
-    let names: Vec<_> = steps.iter().map(|(path, step)| (step.verb(), target.name(path))).collect();
-    let listed = names.iter().map(|(verb, name)| (*verb, name.as_str()));
+    let names = || steps.iter().map(|(path, step)| (step.verb(), target.name(path)));
     // Both calls return false in a dry run. `may_write` also enforces `--read-only`, which does not apply to files.
     let may_proceed = if let Location::Znodes(..) = target {
-        shell.may_write(listed)?
+        shell.may_write(names())?
     } else {
-        shell.proceed_unless_dry_run(listed)?
+        shell.proceed_unless_dry_run(names())?
     };
     if !may_proceed {
         return Ok(());
     }
-    let dangerous = names.iter().filter(|(verb, _)| *verb != "create").take(SHOWN_MAX);
-    let shown: Vec<_> = dangerous.map(|(verb, name)| format!("\n  {verb} {name}")).collect();
+    let dangerous = steps.iter().filter(|(_, step)| !matches!(step, CopyStep::Create(_))).take(SHOWN_MAX);
+    let shown: Vec<_> = dangerous.map(|(path, step)| format!("\n  {} {}", step.verb(), target.name(path))).collect();
     if !shown.is_empty() {
         shell.confirm(|| format!("To do: {}. Among them:{}", summary(&steps), shown.concat()))?;
     }
@@ -266,7 +265,8 @@ fn confirm_sequences(shell: &Shell, source: &Location, root: &str, steps: &Plan<
     let is_renamed = sequence(&source.name("/")) != sequence(root);
     let copied =
         steps.iter().filter(|(path, step)| matches!(step, CopyStep::Create(_)) && !(*path == "/" && is_renamed));
-    let Some(path) = copied.map(|(path, _)| join(root, path)).find(|path| sequence(path).is_some()) else {
+    let is_sequential = |path: &&str| sequence(if *path == "/" { root } else { path }).is_some();
+    let Some(path) = copied.map(|(path, _)| *path).find(is_sequential).map(|path| join(root, path)) else {
         return Ok(());
     };
     shell.confirm(|| format!("{path} looks sequential. Later siblings may get a lower number, or the same."))
