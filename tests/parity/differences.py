@@ -1,4 +1,4 @@
-"""The lists of deliberate differences: tables in deploy/manual/differences.md and differences-3.8.md.
+"""The lists of deliberate differences: tables in differences.md and differences-3.8.md.
 
 A row is `| id | case | step | one answer | other answer | reason |`; case, step and the answers are patterns in which `*` stands for
 anything. A mismatch is declared when one row fits all four. Which side gave which answer does not matter to the match (the head of
@@ -15,7 +15,7 @@ class Declared:
         pair = {reference, candidate}
         self.rows, self.needed, self.expected = [], set(), set()
         if "ringkeeper" in pair:
-            self._load(directory / "../../deploy/manual/differences.md", pair == {"apache39", "ringkeeper"})
+            self._load(directory / "differences.md", pair == {"apache39", "ringkeeper"})
         if "apache38" in pair and pair != {"apache38"}:
             self._load(directory / "differences-3.8.md", pair == {"apache39", "apache38"})
 

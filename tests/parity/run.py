@@ -7,7 +7,7 @@
     tests/parity/run.py --groups main --sequences 0 -v        one server configuration only, showing every answer
     tests/parity/run.py --cases none --seed 7 --sequences 1   replay of one random sequence
 
-Deliberate differences are listed in deploy/manual/differences.md (and, where Apache 3.8 takes part, differences-3.8.md); everything else is a
+Deliberate differences are listed in differences.md (and, where Apache 3.8 takes part, differences-3.8.md); everything else is a
 finding. Ends with one line for machines and exit code 1 when there is an undeclared difference:
 
     parity: N passed, M failed; <cases> cases, <sequences> sequences, undeclared differences: D
