@@ -132,13 +132,7 @@ impl Client {
         self.submit(OpCode::Reconfig, None, encode, node)
     }
 
-    pub(super) fn read<T>(
-        &self,
-        op: OpCode,
-        server_path: &str,
-        watch: Option<Watch>,
-        decode: Decode<T>,
-    ) -> Pending<T> {
+    pub(super) fn read<T>(&self, op: OpCode, server_path: &str, watch: Option<Watch>, decode: Decode<T>) -> Pending<T> {
         let encode = |w: &mut Writer<'_>| {
             w.text(server_path);
             w.bool(watch.is_some());

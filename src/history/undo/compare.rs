@@ -27,28 +27,48 @@ pub struct Comparison<'a, N> {
     pub left_out: BTreeMap<&'a str, Reason>,
 }
 
-/// Returns the edits that turn `present` into `wanted`. `hidden` lists the unreadable subtrees of `wanted` and of
-/// `present`, in that order. Those subtrees and all ephemeral znodes are left alone.
+/// Each path of two sorted lists, with its znode in either.
+fn side_by_side<'a, N>(
+    one: impl IntoIterator<Item = (&'a str, &'a N)>,
+    other: impl IntoIterator<Item = (&'a str, &'a N)>,
+) -> Vec<(&'a str, Option<&'a N>, Option<&'a N>)> {
+    let (mut rows, mut other) = (Vec::new(), other.into_iter().peekable());
+    for (path, node) in one {
+        while let Some((earlier, node)) = other.next_if(|it| it.0 < path) {
+            rows.push((earlier, None, Some(node)));
+        }
+        rows.push((path, Some(node), other.next_if(|it| it.0 == path).map(|it| it.1)));
+    }
+    rows.extend(other.map(|(path, node)| (path, None, Some(node))));
+    rows
+}
+
+/// Returns the edits that turn `present` into `wanted`. Both must be sorted by path, and repeat none. `hidden` lists the
+/// unreadable subtrees of `wanted` and of `present`, in that order. Those subtrees and all ephemeral znodes are left alone.
 pub fn compare<'a, N: Node>(
-    wanted: &BTreeMap<&'a str, &'a N>,
-    present: &BTreeMap<&'a str, &'a N>,
+    wanted: impl IntoIterator<Item = (&'a str, &'a N)>,
+    present: impl IntoIterator<Item = (&'a str, &'a N)>,
     hidden: [&'a [String]; 2],
 ) -> Comparison<'a, N> {
+    let rows = side_by_side(wanted, present);
     let mut skipped_roots: BTreeSet<&str> = hidden.into_iter().flatten().map(String::as_str).collect();
     let topmost = skipped_roots.iter().filter(|it| !upwards(it).skip(1).any(|it| skipped_roots.contains(it)));
     let mut comparison = Comparison { edits: Vec::new(), left_out: topmost.map(|it| (*it, Reason::Hidden)).collect() };
     let is_skipped = |skipped_roots: &BTreeSet<&str>, path| {
         !skipped_roots.is_empty() && upwards(path).any(|it| skipped_roots.contains(it))
     };
-    for (&path, node) in wanted {
-        if !is_skipped(&skipped_roots, path) && !comparison.add_edit(path, *node, present.get(path).copied()) {
+    for &(path, wanted, present) in &rows {
+        if wanted.is_some_and(|it| !is_skipped(&skipped_roots, path) && !comparison.add_edit(path, it, present)) {
             skipped_roots.insert(path);
         }
     }
+    let is_wanted = |wanted: Option<&N>| wanted.is_some_and(|it| !it.is_ephemeral());
+    let unwanted = Vec::from_iter(rows.iter().filter(|(_, wanted, _)| !is_wanted(*wanted)).map(|row| row.0));
     // Deletions, children first. A parent cannot be deleted while a child stays, including a hidden child.
     let mut not_empty: BTreeSet<&str> = hidden[1].iter().filter_map(|it| path::parent(it)).collect();
-    for (&path, node) in present.iter().rev() {
-        if is_skipped(&skipped_roots, path) || wanted.get(path).is_some_and(|it| !it.is_ephemeral()) {
+    for &(path, wanted, present) in rows.iter().rev() {
+        let Some(node) = present else { continue };
+        if is_skipped(&skipped_roots, path) || is_wanted(wanted) {
             // The znode is kept. The loop above has handled any change to it.
         } else if node.is_ephemeral() {
             comparison.left_out.insert(path, Reason::IsEphemeral);
@@ -59,7 +79,7 @@ pub fn compare<'a, N: Node>(
             comparison.edits.push((path, Edit::Delete(node)));
             continue;
         }
-        not_empty.extend(path::parent(path));
+        not_empty.extend(path::parent(path).filter(|parent| unwanted.binary_search(parent).is_ok()));
     }
     comparison
 }

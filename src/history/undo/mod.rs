@@ -143,7 +143,8 @@ pub fn plan<'a>(then: impl Into<Subtree<'a>>, now: impl Into<Subtree<'a>>) -> Pl
         side.znodes.iter().filter(|it| !is_system(&it.path)).map(|it| (it.path.as_str(), it)).collect()
     };
     let (wanted_by_path, current_by_path) = (by_path(then), by_path(now));
-    let Comparison { edits, mut left_out } = compare(&wanted_by_path, &current_by_path, [then.hidden, now.hidden]);
+    let [wanted, current] = [&wanted_by_path, &current_by_path].map(|side| side.iter().map(|(path, it)| (*path, *it)));
+    let Comparison { edits, mut left_out } = compare(wanted, current, [then.hidden, now.hidden]);
     let is_unchanged = |path| {
         wanted_by_path.get(path).zip(current_by_path.get(path)).is_some_and(|(a, b)| a.stat.mzxid == b.stat.mzxid)
     };
@@ -313,8 +314,8 @@ fn warnings(plan: &Plan, wanted_by_path: &ByPath<'_>, current_by_path: &ByPath<'
         current_by_path.get(parent).map_or(0, counter) + restored_by_parent.get(parent).map_or(0, |it| it.0)
     };
     let collision_warnings = restored_by_parent.iter().filter_map(|(parent, (_, highest))| {
-        let next_number = next_number(parent);
-        highest.filter(|highest| *highest >= next_number).map(|highest| {
+        let (highest, next_number) = ((*highest)?, next_number(parent));
+        (highest >= next_number).then(|| {
             format!(
                 "{parent} will number its next sequential child {next_number}, but the child with number {highest} comes back. \
                  No client can set this counter: new children sort before old ones, and a create fails if its name is taken."
@@ -326,8 +327,8 @@ fn warnings(plan: &Plan, wanted_by_path: &ByPath<'_>, current_by_path: &ByPath<'
     };
     let reuse_warnings = wanted_by_path.iter().filter(|(_, then)| counter(then) > 0).filter_map(|(parent, then)| {
         let (next_number, old_counter) = (next_number(parent), counter(then));
-        let is_already_warned = restored_by_parent.get(parent).is_some_and(|it| it.1 >= Some(next_number));
-        (next_number < old_counter && !is_already_warned && will_exist(parent)).then(|| {
+        let is_already_warned = || restored_by_parent.get(parent).is_some_and(|it| it.1 >= Some(next_number));
+        (next_number < old_counter && !is_already_warned() && will_exist(parent)).then(|| {
             format!("{parent} will number its next sequential child {next_number}, and its counter was at {old_counter}: sequential names can be given twice.")
         })
     });

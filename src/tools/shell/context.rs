@@ -1,7 +1,7 @@
 //! The state that all commands share: the session, the current znode, and the confirmation of changes.
 
-use std::fmt::Display;
 use std::cell::RefCell;
+use std::fmt::Display;
 use std::io::{self, IsTerminal};
 use std::rc::Rc;
 

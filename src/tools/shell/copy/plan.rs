@@ -72,10 +72,10 @@ pub(super) type Plan<'a> = Vec<(&'a str, CopyStep<'a>)>;
 /// The steps that turn `old` into `new`. Ephemeral znodes belong to their sessions: they are not copied, changed or
 /// deleted, and their parents stay.
 pub(super) fn plan<'a>(old: &'a Subtree, new: &'a Subtree) -> Plan<'a> {
-    let by_path = |tree: &'a Subtree| tree.iter().map(|(path, node)| (path.as_str(), node)).collect();
+    let by_path = |tree: &'a Subtree| tree.iter().map(|(path, node)| (path.as_str(), node));
     let mut steps = Plan::new();
     // The empty lists mean that neither side has unreadable subtrees.
-    for (path, edit) in compare(&by_path(new), &by_path(old), [&[], &[]]).edits {
+    for (path, edit) in compare(by_path(new), by_path(old), [&[], &[]]).edits {
         match edit {
             Edit::Create(node) => steps.push((path, CopyStep::Create(node))),
             Edit::Change { present: old, wanted: new, sets_value, sets_acl } => {
