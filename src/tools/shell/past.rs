@@ -1,11 +1,10 @@
 //! The shell's options `--at` and `--data-dir`. They read znodes from the history, and return the same [`Visit`]s as a
 //! walk of the current tree.
 
-use std::collections::BTreeSet;
+use std::cmp::Ordering;
 use std::path::PathBuf;
 
 use clap::Args;
-use ringkeeper_wire::base::path;
 
 use super::context::Shell;
 use super::failure::Kind;
@@ -48,7 +47,7 @@ impl When {
         }
         let (point, to_client_path) = (point(&past), |path: &str| shell.options.client_path(path).to_owned());
         let visit = |it: ringkeeper_history::answers::Znode| {
-            let depth = within(&top, &it.path)?.split('/').filter(|name| !name.is_empty()).count();
+            let depth = within(&top, &it.path)?.trim_end_matches('/').bytes().filter(|byte| *byte == b'/').count();
             let data = it.value.map(Into::into);
             Some(Visit {
                 path: to_client_path(&it.path),
@@ -61,11 +60,14 @@ impl When {
             })
         };
         let mut visits: Vec<Visit> = past.znodes.into_iter().filter_map(visit).collect();
-        visits.sort_unstable_by(|a, b| a.path.split('/').cmp(b.path.split('/')));
-        // Going backwards, the first child that is seen of each parent is the last of its siblings.
-        let mut parents = BTreeSet::new();
+        visits.sort_by(|a, b| depth_first(&a.path, &b.path));
+        // Going backwards, the first child that is seen of each parent is the last of its siblings. The stack has the
+        // depths at which a child of the present ancestors has been seen.
+        let mut seen_depths = Vec::new();
         for visit in visits.iter_mut().rev() {
-            visit.is_last = parents.insert(path::parent(&visit.path).map(str::to_owned));
+            while seen_depths.pop_if(|depth| *depth > visit.depth).is_some() {}
+            visit.is_last = seen_depths.last() != Some(&visit.depth);
+            seen_depths.extend(visit.is_last.then_some(visit.depth));
         }
         Ok(PastSubtree { visits, hidden: past.hidden.iter().map(|path| to_client_path(path)).collect(), point })
     }
@@ -85,6 +87,27 @@ impl When {
     }
 }
 
+/// The order of a walk. It differs from the order of bytes in that a slash comes first: `/a/x` precedes `/a-b`.
+fn depth_first(one: &str, other: &str) -> Ordering {
+    let common = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
+    let rank = |path: &str| path.as_bytes().get(common).map(|byte| (*byte != b'/', *byte));
+    rank(one).cmp(&rank(other))
+}
+
 pub(super) fn hidden(path: &str) -> CommandError {
     Kind::Denied.because(format!("{path}: an ACL or ringkeeper.historyForget hides its history from you"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_past_subtree_has_the_order_of_a_walk() {
+        let walked = ["/", "/a", "/a/x", "/a/x/y", "/a/x y", "/a b", "/a-b", "/a-b/x", "/a0", "/b", "/é"];
+        for (at, one) in walked.iter().enumerate() {
+            assert!(
+                walked.iter().enumerate().all(|(to, other)| super::depth_first(one, other) == at.cmp(&to)),
+                "{one}"
+            );
+        }
+    }
 }

@@ -84,7 +84,9 @@ fn diff_with_past(shell: &Shell, ends: &CopyArgs, when: &When) -> Outcome {
         );
     }
     for tree in [&mut old, &mut new] {
-        tree.retain(|path, entry| !entry.is_ephemeral() && !upwards(path).any(|it| hidden.contains(it)));
+        tree.retain(|path, entry| {
+            !entry.is_ephemeral() && (hidden.is_empty() || !upwards(path).any(|it| hidden.contains(it)))
+        });
         tree.values_mut().filter(|_| !ends.walk_options().acl).for_each(|entry| entry.acl.clear());
     }
     // A server hides the password hashes in an ACL from some users, so one side may lack them. If that is the only
