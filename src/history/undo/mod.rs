@@ -212,18 +212,24 @@ impl Plan {
         }
     }
 
-    /// Whether both plans write and overwrite the same. It compares zxids, because the version of a recreated znode
+    /// A checksum of what the plan writes and overwrites. It uses zxids, because the version of a recreated znode
     /// starts at 0 again.
-    pub fn has_writes_of(&self, other: &Plan) -> bool {
-        fn essence(difference: &Difference) -> (&str, [Option<(Zxid, Zxid, i32)>; 2]) {
-            let sides = match difference {
-                Difference::Create(then) => [None, Some(then)],
-                Difference::Change { now, then, .. } => [Some(&**now), Some(then)],
-                Difference::Delete(now) => [Some(now), None],
+    pub fn fingerprint(&self) -> u32 {
+        let mut bytes = Vec::new();
+        self.differences.iter().fold(0, |sum, difference| {
+            let (tag, sides) = match difference {
+                Difference::Create(then) => (0, [then, then]),
+                Difference::Change { now, then, .. } => (1, [&**now, then]),
+                Difference::Delete(now) => (2, [now, now]),
             };
-            (difference.path(), sides.map(|side| side.map(|it| (it.stat.czxid, it.stat.mzxid, it.stat.aversion))))
-        }
-        self.differences.iter().map(essence).eq(other.differences.iter().map(essence))
+            bytes.clear();
+            bytes.push(tag);
+            for Znode { stat, .. } in sides {
+                bytes.extend([stat.czxid.0, stat.mzxid.0, stat.aversion.into()].map(i64::to_le_bytes).as_flattened());
+            }
+            bytes.extend(difference.path().as_bytes());
+            crc32c::crc32c_append(sum, &bytes)
+        })
     }
 
     /// `2 created, 1 changed, 0 deleted`

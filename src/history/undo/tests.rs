@@ -176,13 +176,12 @@ fn a_counter_that_falls_behind_its_children_is_named() {
 }
 
 #[test]
-fn a_plan_tells_a_znode_from_its_successor() {
-    let of = |stat| plan(&[znode("/a", "old")][..], &[Znode { stat, ..znode("/a", "new") }][..]);
+fn the_fingerprint_tells_a_znode_from_its_successor() {
+    let of = |stat| plan(&[znode("/a", "old")][..], &[Znode { stat, ..znode("/a", "new") }][..]).fingerprint();
     let same = Stat::default();
-    assert!(of(same).has_writes_of(&of(Stat { cversion: 1, ..same })));
-    assert!(!of(same).has_writes_of(&Plan::default()));
+    assert_eq!(of(same), of(Stat { cversion: 1, ..same }));
     for other in [Stat { czxid: Zxid(1), ..same }, Stat { mzxid: Zxid(1), ..same }, Stat { aversion: 1, ..same }] {
-        assert!(!of(same).has_writes_of(&of(other)));
+        assert_ne!(of(same), of(other));
     }
 }
 

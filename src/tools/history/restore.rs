@@ -195,7 +195,7 @@ impl<'a> Target<'a> {
             self.shell.confirm(|| effect)?;
             // Read the subtree again, and make sure that the plan is still the one that the user confirmed. The version
             // checks of the writes would miss a new child, a new ACL, and a znode that was deleted and created again.
-            if !self.only_missing && !plan(past_state, self.read()?.subtree()).has_writes_of(&previewed) {
+            if !self.only_missing && plan(past_state, self.read()?.subtree()).fingerprint() != previewed.fingerprint() {
                 let path = self.shell.options.client_path(&self.path);
                 let error = unchanged("RK8021", format!("{path} has changed since the difference was shown"));
                 return Err(Kind::Conflict.because(error.hint("run the command again, or add --only-missing")));
