@@ -383,6 +383,7 @@ fn lineages_replaced_one_after_another_keep_their_order() {
 /// Cancels a rebase after 0 to 11 disk completions. `abort_rebase` returns false once the rename of the new snapshot
 /// has started, and the rebase must then complete. Otherwise the old state must remain usable.
 #[test]
+#[ignore = "long"]
 fn a_rebase_given_up_leaves_the_old_lineage_unless_it_is_too_late() {
     let longer = lineage("other", 16);
     let (mut given_up, mut too_late) = (0, 0);

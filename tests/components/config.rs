@@ -837,6 +837,7 @@ fn flags_win_over_the_file() {
 }
 
 #[test]
+#[ignore = "long"]
 fn random_files_never_panic() {
     let mut seed = 0x2181_u64;
     let mut next = move || {

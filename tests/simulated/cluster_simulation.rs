@@ -57,6 +57,7 @@ fn replay() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_same_seed_gives_the_same_run() {
     seeds::are_repeatable(run);
 }

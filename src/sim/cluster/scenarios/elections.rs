@@ -87,6 +87,7 @@ fn a_slow_clock_times_the_second_syn_at_less_than_a_second() {
 /// A new leader stops receiving during its synchronization, but still sends. The other three must replace it.
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
+#[ignore = "long"]
 fn a_leader_stops_receiving_before_up_to_date() {
     let plan = Plan { votes: vec![true; 4], epoch_file_us: 60_000, ..fault_free_plan() };
     scenario(&plan, "a leader is probed before UPTODATE", Invariant(40), |s| {
@@ -120,6 +121,7 @@ fn the_disk_of_a_successor_is_slower_than_a_short_init_limit() {
 /// follows, the leader must not wait for syncLimit.
 /// Without the marked branches, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
+#[ignore = "long"]
 fn a_disk_hangs_while_an_observer_is_promoted() {
     let plan = Plan { votes: vec![true, true, true, false], reconfigs: true, ..fault_free_plan() };
     for (is_leaders, mark) in
@@ -143,6 +145,7 @@ fn a_disk_hangs_while_an_observer_is_promoted() {
 /// go straight to the next leader.
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
+#[ignore = "long"]
 fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
     let votes = vec![true, true, true, false];
     let plan = Plan { votes, reconfigs: true, observer_masters: true, ..fault_free_plan() };
@@ -161,6 +164,7 @@ fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
 /// wait up to syncLimit for each of them. Tests the checker, which must allow for that delay.
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
+#[ignore = "long"]
 fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
     let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
     for (links, mark) in

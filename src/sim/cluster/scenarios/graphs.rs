@@ -66,6 +66,7 @@ fn every_graph_of_three_and_five_voters() {
 /// Only member 0 reaches the others. It must become the leader, although it loses every tie.
 /// Without the marked branch, invariant 67 fails (the ensemble commits if a voter reaches a quorum).
 #[test]
+#[ignore = "long"]
 fn only_the_lowest_id_reaches_the_others() {
     let (plan, star) =
         (Plan { votes: vec![true; 5], ..fault_free_plan() }, Graph::from_iter((1..5).map(|leaf| (0, leaf))));

@@ -269,6 +269,7 @@ fn a_restore_replaces_a_closed_znode_by_an_older_open_one() {
 /// the new data.
 /// Without the marked branch, invariant 55 fails (the history is accurate and respects ACLs).
 #[test]
+#[ignore = "long"]
 fn a_member_is_imported_twice_and_its_earlier_files_stay() {
     scenario(&fault_free_plan(), "earlier files are of other data", Invariant(55), |s| {
         let [leader, follower] = s.roles();

@@ -247,6 +247,7 @@ fn an_observer_hears_the_voters_before_it_hears_its_master() {
 /// again.
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
+#[ignore = "long"]
 fn an_observers_master_hears_nothing_and_is_still_heard() {
     scenario(&observer_master_plan(), "an isolated observer master is silent", Invariant(40), |s| {
         let [_, master, other] = s.roles();

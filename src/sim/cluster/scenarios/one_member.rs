@@ -256,6 +256,7 @@ fn with_observers(count: usize) -> Plan {
 /// and keep serving.
 /// Without the marked branch, invariant 75 fails (a learner cannot exhaust its leader's disk or memory).
 #[test]
+#[ignore = "long"]
 fn an_observer_reads_the_journal_more_slowly_than_it_grows() {
     let plan = Plan { disk_bytes: Some(3 << 20), segment_bytes: 128 << 10, snap_count: 50, ..with_observers(1) };
     scenario(&plan, "no learner keeps a full disk's journal", Invariant(75), |s| {

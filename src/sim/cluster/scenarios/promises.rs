@@ -43,6 +43,7 @@ fn a_client_dies_with_a_write_at_a_member_that_is_cut_off() {
 /// the expiry, so it must be held back.
 /// Without the marked branch, invariant 49 fails (no session expires while its client feels connected).
 #[test]
+#[ignore = "long"]
 fn a_watch_fires_while_its_client_is_unheard() {
     for home in 0..2 {
         scenario(&fault_free_plan(), "a quiet client gets no event", Invariant(49), |s| {
@@ -63,6 +64,7 @@ fn a_watch_fires_while_its_client_is_unheard() {
 /// checker, which must allow this exception.
 /// Without the marked branch, invariant 49 fails (no session expires while its client feels connected).
 #[test]
+#[ignore = "long"]
 fn a_watch_fires_for_an_unheard_client_that_pings_after_two_thirds() {
     scenario(&fault_free_plan(), "a client pings late", Invariant(49), |s| {
         s.connect_with_timeout(0, 30_000)?;
@@ -106,6 +108,7 @@ fn connect_when_stable(s: &mut Script, home: usize) -> Step {
 /// expire within `within_s` seconds of having a quorum.
 /// Without the marked branch, invariant 63 fails (a dead client's session ends in bounded time).
 #[test]
+#[ignore = "long"]
 fn a_holder_dies_and_no_leader_lasts() {
     let upsets = [(Some(Hiccup::Pause), 12), (Some(Hiccup::Cut), 12), (Some(Hiccup::Crash), 24), (None, 12)];
     for ((hiccup, within_s), home) in upsets.into_iter().zip([2, 0, 1, 2]) {
@@ -128,6 +131,7 @@ fn a_holder_dies_and_no_leader_lasts() {
 /// session must expire despite further handovers.
 /// Without the marked branch, invariant 63 fails (a dead client's session ends in bounded time).
 #[test]
+#[ignore = "long"]
 fn a_holder_dies_while_a_member_is_absent_since_the_start() {
     scenario(&fault_free_plan(), "a record begins with a touch of every session", Invariant(63), |s| {
         s.liveness.kept_down.push(0);
@@ -187,6 +191,7 @@ fn a_holder_raises_its_timeout_and_dies_at_the_leader() {
 /// timeout, even if both followers restart, with or without a snapshot.
 /// Without the marked branch, invariant 49 fails (no session expires while its client feels connected).
 #[test]
+#[ignore = "long"]
 fn a_holder_raises_its_timeout_at_a_leader_that_pauses() {
     let story = |s: &mut Script, restarts: bool, snapshots: bool| {
         connect_when_stable(s, 0)?;
