@@ -242,7 +242,7 @@ groups:
           summary: "{{ $labels.instance }} cannot renew its Kerberos tickets for other members."
           runbook: ringkeeper help RingkeeperTicketRenewalFails
 
-      # The counter includes what report mode would refuse. `for` is longer than the range, so those never fire the alert, nor does one burst.
+      # `for` is longer than the 180 s, so that one burst does not fire the alert.
       - alert: RingkeeperAccessRefusals
         expr: count by (job, namespace) (ringkeeper_clock_seconds - ringkeeper_last_access_refusal_seconds < 180)
         for: 5m
