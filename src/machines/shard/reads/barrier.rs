@@ -3,8 +3,8 @@
 //! A linearizable read stays in the connection's input buffer until a barrier that was sent after the read's arrival is
 //! answered. The read is then served like any other.
 //!
-//! The reads of one turn share a barrier, which does not wait for earlier barriers. A standalone server needs no
-//! barriers, because its shards have every committed write.
+//! The reads of one turn share a barrier. Several barriers can be in flight, and under load each collects more reads
+//! (`Barriers::is_due`). A standalone server needs no barriers, because its shards have every committed write.
 //!
 //! After a session has moved, reads on the new connection also wait, until the move is committed (rule O4). They then
 //! see the writes that the client sent on its old connection.
@@ -52,10 +52,15 @@ pub(crate) struct Barriers {
     awaiting_next: Vec<(ConnId, u32)>,
 }
 
+/// The barriers in flight may have at most this many times the connections of a new barrier.
+const IN_FLIGHT_RATIO_MAX: usize = 4;
+
 impl Barriers {
+    /// Each barrier costs a round of pings, so a busy shard must not send one in every turn. A few readers never wait
+    /// for each other. Among many, a read waits for more reads, at most until the barriers in flight are answered.
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
-        !self.awaiting_next.is_empty()
+        !self.awaiting_next.is_empty() && self.awaiting_next.len() * IN_FLIGHT_RATIO_MAX >= self.in_flight.len()
     }
 
     /// Forgets all barriers. Called when the shard closes its clients, because the replica may have dropped the

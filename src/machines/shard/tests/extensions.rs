@@ -64,6 +64,26 @@ fn a_barrier_waits_for_no_earlier_one_and_its_answer_covers_them() {
 }
 
 #[test]
+fn beside_many_readers_a_barrier_waits_for_more_reads_or_for_the_earlier_answers() {
+    let mut rig = member();
+    rig.shard.settings.linearizes_reads = true;
+    let conns = [(); 11].map(|()| rig.connect());
+    let read = |rig: &mut Rig, conns: &[_]| {
+        conns.iter().for_each(|conn| rig.shard.on_bytes(*conn, &get_data(1, "/", false), rig.now, &mut rig.out));
+        barriers(rig)
+    };
+    assert_eq!(read(&mut rig, &conns[..8]), [Xid(1)]);
+    assert_eq!(read(&mut rig, &conns[8..9]), []);
+    assert_eq!(read(&mut rig, &conns[9..10]), [Xid(2)]);
+    assert_eq!(read(&mut rig, &conns[10..]), []);
+    confirm(&mut rig, Xid(2));
+    assert_eq!(conns.map(|conn| heads(&rig.output(conn)).len()), [1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 0]);
+    assert_eq!(barriers(&mut rig), [Xid(3)]);
+    confirm(&mut rig, Xid(3));
+    assert_eq!(heads(&rig.output(conns[10])), [(1, 0)]);
+}
+
+#[test]
 fn a_barrier_that_the_replica_has_dropped_holds_up_no_later_one() {
     let mut rig = member();
     rig.shard.settings.linearizes_reads = true;
