@@ -3,7 +3,7 @@
 import json
 import time
 
-from common import LONG, Changing, Cluster, command, connect_as_super, expect, finish, servers, start, wait_for, wire
+from common import LONG, RECONFIG, Changing, Cluster, command, connect_as_super, expect, finish, servers, start, wait_for, wire
 from audience import Audience
 
 
@@ -36,7 +36,9 @@ def remove_leader(cluster, audience):
 
 def grow_and_shrink(three, two):
     """From three to five and back under load. The kind of the third member leads at first."""
-    with Changing(three) as cluster:
+    # The manual's step before Apache joins an ensemble of ringkeeper. Apache cannot check passwords from the session secret.
+    brings_in_apache = set(three.split(",")) == {"rk"} != set(two.split(","))
+    with Changing(three, RECONFIG + ("ringkeeper.sessionSecret=none\n" if brings_in_apache else "")) as cluster:
         cluster.lead(cluster[3].kind)
         audience, (fourth, fifth) = Audience(cluster, 17, sessions=12, clients=2), two.split(",")
         cluster.add(fourth)
