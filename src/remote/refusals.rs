@@ -93,9 +93,7 @@ fn fold_siblings(paths: Vec<PathRow>) -> Vec<PathRow> {
 fn merge_paths(paths: impl Iterator<Item = PathRow>) -> Vec<PathRow> {
     let mut paths = Vec::from_iter(paths);
     // A subtree comes directly before the paths in it.
-    paths.sort_by(|one, other| {
-        one.path.split('/').cmp(other.path.split('/')).then(other.is_subtree.cmp(&one.is_subtree))
-    });
+    paths.sort_by(|one, other| path::depth_first(&one.path, &other.path).then(other.is_subtree.cmp(&one.is_subtree)));
     paths.dedup_by(|next, kept| {
         let is_covered = next
             .path

@@ -1,10 +1,10 @@
 //! The shell's options `--at` and `--data-dir`. They read znodes from the history, and return the same [`Visit`]s as a
 //! walk of the current tree.
 
-use std::cmp::Ordering;
 use std::path::PathBuf;
 
 use clap::Args;
+use ringkeeper_wire::base::path::depth_first;
 
 use super::context::Shell;
 use super::failure::Kind;
@@ -87,27 +87,6 @@ impl When {
     }
 }
 
-/// The order of a walk. It differs from the order of bytes in that a slash comes first: `/a/x` precedes `/a-b`.
-fn depth_first(one: &str, other: &str) -> Ordering {
-    let common = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
-    let rank = |path: &str| path.as_bytes().get(common).map(|byte| (*byte != b'/', *byte));
-    rank(one).cmp(&rank(other))
-}
-
 pub(super) fn hidden(path: &str) -> CommandError {
     Kind::Denied.because(format!("{path}: an ACL or ringkeeper.historyForget hides its history from you"))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_past_subtree_has_the_order_of_a_walk() {
-        let walked = ["/", "/a", "/a/x", "/a/x/y", "/a/x y", "/a b", "/a-b", "/a-b/x", "/a0", "/b", "/é"];
-        for (at, one) in walked.iter().enumerate() {
-            assert!(
-                walked.iter().enumerate().all(|(to, other)| super::depth_first(one, other) == at.cmp(&to)),
-                "{one}"
-            );
-        }
-    }
 }

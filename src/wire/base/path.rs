@@ -1,5 +1,7 @@
 //! Paths of znodes: validation, and their parts.
 
+use std::cmp::Ordering;
+
 /// ZooKeeper's own subtree, and the znodes in it that can never be deleted.
 pub const ZOOKEEPER: &str = "/zookeeper";
 pub const QUOTA: &str = "/zookeeper/quota";
@@ -82,9 +84,25 @@ pub fn is_below(path: &[u8], top: &[u8]) -> bool {
     path.len() > top.len() && path.starts_with(top) && (top == b"/" || path[top.len()] == b'/')
 }
 
+/// The order of a walk. It differs from the order of bytes in that a slash comes first: `/a/x` precedes `/a-b`.
+#[inline]
+pub fn depth_first(one: &str, other: &str) -> Ordering {
+    let common = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
+    let rank = |path: &str| path.as_bytes().get(common).map(|byte| (*byte != b'/', *byte));
+    rank(one).cmp(&rank(other))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subtree_directly_follows_its_top() {
+        let walked = ["/", "/a", "/a/x", "/a/x/y", "/a/x y", "/a b", "/a-b", "/a-b/x", "/a0", "/b", "/é"];
+        for (at, one) in walked.iter().enumerate() {
+            assert!(walked.iter().enumerate().all(|(to, other)| depth_first(one, other) == at.cmp(&to)), "{one}");
+        }
+    }
 
     #[test]
     fn a_fault_is_found_at_every_place_of_a_long_path() {
