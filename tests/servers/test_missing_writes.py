@@ -55,7 +55,7 @@ def is_recorded(member):
     return re.search(r"reached=(\w+)", progress)[1] == re.search(r"committed=(\w+)", progress)[1]
 
 
-def lose_writes(three, newer, knows_commits=is_recorded):
+def lose_writes(three, newer, knows_commits=is_recorded, while_down=lambda: None):
     """Leaves member 1 killed with `LOST`. Members 2 and 3 use the epoch of those writes again, for `newer`."""
     start(three, *three.members)
     with three[1].connect() as client:
@@ -71,6 +71,7 @@ def lose_writes(three, newer, knows_commits=is_recorded):
     for member in three.members:
         member.kill()
     roll_back()
+    while_down()
     start(three, three[2], three[3])
     write(three[2], newer)
 
@@ -118,6 +119,20 @@ def test_the_runbook_gets_the_writes_back(ensemble, tmp_path, newer_count):
     desk.run("backup", "restore", *tmp_path.glob("rescued/version-2/snapshot.*"), "--yes", env=SUPER)
     start(three, three[2])
     assert (names(three[2]), on_disk(desk, *three[2].data.glob("ringkeeper/replaced.*"))) == (LOST, LOST | newer)
+
+
+def test_a_member_without_an_identity_logs_nothing_on_top_of_the_writes(ensemble):
+    """As in an ensemble whose voters have never all been up together."""
+    desk = Desk(three := ensemble(3, start=False))
+
+    def forget_identity():
+        for member in three.members:
+            (member.data / "ringkeeper/identity").unlink()
+
+    lose_writes(three, {f"newer{number}" for number in range(40)}, while_down=forget_identity)
+    must_report(three[1].launch())
+    three[1].stop()
+    assert on_disk(desk, three[1].data) == LOST
 
 
 @pytest.mark.parametrize("newer_count", [1, 40], ids=["trunc", "diff"])

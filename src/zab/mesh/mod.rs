@@ -371,15 +371,13 @@ impl Mesh {
                     at += taken;
                     let own = self.identity.as_ref().map(|(own, _)| *own);
                     // ringkeeper appends a stamp and a card. Apache sends neither.
-                    let (stamp, card) = Stamp::of_notification(payload);
-                    let is_unstamped = stamp == Stamp::default() && card.is_empty();
+                    let (stamp, _card) = Stamp::of_notification(payload);
                     if let Some(theirs) = stamp.foreign_to(own) {
                         return self.reject_foreign(from, link, theirs, now, ids, out);
                     }
                     let decoded = Notification::decode(payload);
                     if let Some(peer) = self.peers.get_mut(&from) {
                         peer.foreign = None;
-                        peer.is_unstamped = is_unstamped;
                         // Release 0.7 sends no stamp without an identity. But Apache never votes in round 0, as a
                         // newcomer or a question does.
                         let is_round_zero =

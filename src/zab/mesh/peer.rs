@@ -43,8 +43,6 @@ pub(super) struct Peer {
     /// The last pause between two dials.
     backoff_ms: u64,
     pub has_sent_on_link: bool,
-    /// The peer's last notification had no identity and no card, so it may run Apache ZooKeeper.
-    pub is_unstamped: bool,
     /// Whether the peer's last notification was one that Apache never sends. `None` if it has sent none.
     pub is_ringkeeper: Option<bool>,
     /// The timers that detect a connected but silent peer.

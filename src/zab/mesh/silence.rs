@@ -88,11 +88,6 @@ impl Mesh {
         self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.record.refuses_connections)
     }
 
-    /// Whether the last notification of server `id` had none of ringkeeper's extra fields, as with Apache ZooKeeper.
-    pub fn is_unstamped(&self, id: ServerId) -> bool {
-        self.peers.get(&id).is_some_and(|peer| peer.is_unstamped)
-    }
-
     /// Whether the last notification of server `id` shows that it runs ringkeeper. `None` if it has sent none.
     pub fn is_ringkeeper(&self, id: ServerId) -> Option<bool> {
         self.peers.get(&id)?.is_ringkeeper

@@ -18,6 +18,8 @@ enum Lost {
     InReusedEpoch,
     /// As `InReusedEpoch`, but all writes change one znode. A newer write then makes the trees equal.
     Overwritten,
+    /// As `InReusedEpoch`, but no member has stored the ensemble identity.
+    WithoutIdentity,
     /// As `InKnownEpoch`, but the intact member has also logged a later epoch, and has lost its progress files.
     BeforeLostProgress,
 }
@@ -43,7 +45,7 @@ fn roll_back_majority(s: &mut Script, lost: Lost, newer_count: usize) -> Step<(u
     for run in [&mut before, &mut *s] {
         create_some(run, intact, "common", 2)?;
     }
-    if matches!(lost, Lost::InReusedEpoch | Lost::Overwritten) {
+    if matches!(lost, Lost::InReusedEpoch | Lost::Overwritten | Lost::WithoutIdentity) {
         before.stop(leader);
         before.until("the others serve", |it| it.epoch() > s.epoch() && it.serves(intact))?;
     }
@@ -62,6 +64,10 @@ fn roll_back_majority(s: &mut Script, lost: Lost, newer_count: usize) -> Step<(u
     (to.disk, to.epochs) = (from.disk.clone(), from.epochs.clone());
     (to.durable, to.logged_zxid) = (from.durable, from.logged_zxid);
     to.file_faults.lost_writes = Some(LostWrites::default());
+    if lost == Lost::WithoutIdentity {
+        s.ground_truth.identity = None;
+        s.members.iter_mut().for_each(|member| member.epochs.identity = None);
+    }
     s.wait_ms(2_000)?;
     s.boot(leader)?;
     s.boot(other)?;
@@ -82,6 +88,15 @@ fn must_report(s: &mut Script, intact: usize, last: Zxid) -> Step {
         missing.is_some_and(|it| it.through == last && it.after.0 <= last.0 - 5)
     })?;
     s.wait_ms(3_000)
+}
+
+fn must_report_with_unchanged_log(s: &mut Script, intact: usize, last: Zxid) -> Step {
+    must_report(s, intact, last)?;
+    if s.members[intact].durable != last.0 {
+        return Err(violation!([80], "the member has logged another lineage over its own"));
+    }
+    rejoin(s, intact)?;
+    must_serve_again(s, intact)
 }
 
 fn rejoin(s: &mut Script, intact: usize) -> Step {
@@ -142,15 +157,25 @@ fn a_member_keeps_the_writes_whose_zxids_were_given_out_again() {
 /// The digests of the DIFF match. If the member logged it, its files would end with the leader's values.
 #[test]
 fn a_member_logs_nothing_on_top_of_its_missing_writes() {
-    let mark = "a member checks the ends of the epochs before it logs a DIFF";
-    scenario(&fault_free_plan(), mark, Invariant(80), |s| {
-        let (intact, last) = roll_back_majority(s, Lost::Overwritten, 9)?;
-        must_report(s, intact, last)?;
-        if s.members[intact].durable != last.0 {
-            return Err(violation!([80], "the member has logged another lineage over its own"));
-        }
-        rejoin(s, intact)?;
-        must_serve_again(s, intact)
+    for (mark, has_identity) in [
+        ("a member checks the ends of the epochs before it logs a DIFF", true),
+        ("every learner gets the ends before a DIFF", false),
+    ] {
+        scenario(&fault_free_plan(), mark, Invariant(80), |s| {
+            let (intact, last) = roll_back_majority(s, Lost::Overwritten, 9)?;
+            s.members[intact].epochs.identity.take_if(|_| !has_identity);
+            must_report_with_unchanged_log(s, intact, last)
+        });
+    }
+}
+
+/// Only the digests show the other lineage. They would be mere advice if the leader were taken for Apache.
+#[test]
+fn a_member_logs_nothing_that_contradicts_a_leader_without_an_identity() {
+    scenario(&fault_free_plan(), "every vote has a stamp", Invariant(80), |s| {
+        let (intact, last) = roll_back_majority(s, Lost::WithoutIdentity, 9)?;
+        forget_epoch_ends(s, intact);
+        must_report_with_unchanged_log(s, intact, last)
     });
 }
 

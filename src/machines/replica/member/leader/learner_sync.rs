@@ -158,7 +158,9 @@ impl LearnerSync {
             truncate_to = Some(zxid);
         }
         let last_in_common = truncate_to.unwrap_or(learner_last);
-        let data = master.learners().is_stamped(link).then(|| ensemble.commits.epoch_ends_line(master, cx).into());
+        // A learner without a stamp may be ringkeeper too, and Apache ignores the data.
+        let data = (master.learners().is_stamped(link) || mark("every learner gets the ends before a DIFF"))
+            .then(|| ensemble.commits.epoch_ends_line(master, cx).into());
         let with_ends = |kind, zxid| Packet { data: data.clone(), ..Packet::bare(kind, zxid) };
         let first_packet = |diff_zxid| match truncate_to {
             Some(zxid) => with_ends(PacketKind::Trunc, zxid),

@@ -178,7 +178,7 @@ pub(crate) fn resync_if_quorum_remains(
             || !has_common_state && cx.now.mono.millis_since(mismatch.last) >= IDLE_MISMATCH_MS
     };
     let Some(voters_with_leader) = following.digests.take_poll_result(is_due, cx.now.mono) else { return Ok(()) };
-    let is_apache = |voter| ensemble.voting.mesh().is_unstamped(voter);
+    let is_apache = |voter| ensemble.voting.mesh().is_ringkeeper(voter) == Some(false);
     let is_reliable = |voter| voter < ensemble.settings.me || is_apache(voter);
     let stays = |voter| voters_with_leader.contains(&voter) && is_reliable(voter);
     if ensemble.settings.observer || ensemble.settings.view.has_quorum_of(stays) {
