@@ -37,6 +37,15 @@ def start(three, *members):
     three.wait_serving(list(members))
 
 
+def start_with_leader_3(three, *members):
+    """Apache starts slowly, so the others would elect one of themselves."""
+    three[3].launch()
+    wait_for("member 3 votes", lambda: "LOOKING" in three[3].words, 60)
+    for member in members[:-1]:
+        member.launch()
+    three.wait_serving(list(members))
+
+
 def copy_disks(*members):
     """Returns a function that brings the copies back."""
     for member in members:
@@ -55,7 +64,7 @@ def is_recorded(member):
     return re.search(r"reached=(\w+)", progress)[1] == re.search(r"committed=(\w+)", progress)[1]
 
 
-def lose_writes(three, newer, knows_commits=is_recorded, while_down=lambda: None):
+def lose_writes(three, newer, knows_commits=is_recorded, while_down=lambda: None, start=start):
     """Leaves member 1 killed with `LOST`. Members 2 and 3 use the epoch of those writes again, for `newer`."""
     start(three, *three.members)
     with three[1].connect() as client:
@@ -144,6 +153,13 @@ def test_an_apache_leader_erases_nothing(ensemble, newer_count):
     three.wait_serving()
     assert names(three[1]) == newer
     assert on_disk(desk, *three[1].data.glob("ringkeeper/replaced.*")) - newer == LOST
+
+
+def test_the_lowest_voter_does_not_serve_its_own_lineage_for_ever_under_apache(ensemble):
+    """Member 2 could have the same mismatch, and so has the first turn to fetch a snapshot."""
+    three = ensemble(["ringkeeper", "ringkeeper", "apache39"], start=False, tick=500)
+    lose_writes(three, {f"newer{number}" for number in range(40)}, start=start_with_leader_3)
+    must_report(three[1].launch())
 
 
 def test_a_member_whose_epoch_is_above_an_apache_leaders_keeps_the_writes(ensemble):

@@ -7,6 +7,7 @@ use ringkeeper_state::snapshot::StreamChunks;
 use ringkeeper_wire::base::LinkId;
 use ringkeeper_wire::codec::lease::TREE_COMPARED;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind, Revalidated};
+use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::succession;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, TxnDigest};
 use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
@@ -19,6 +20,8 @@ use super::*;
 struct Leader {
     link: LinkId,
     last: Zxid,
+    /// The other follower votes like ringkeeper, not like Apache.
+    has_ringkeeper_follower: bool,
 }
 
 impl Leader {
@@ -28,7 +31,10 @@ impl Leader {
         rig.receive(link, &Packet::bare(PacketKind::Snap, last));
         StreamChunks::new(&replica().core.tree, std::iter::empty()).for_each(|bytes| rig.receive_bytes(link, &bytes));
         rig.finish(link, epoch);
-        (Leader { link, last: last.max(Zxid::begin_of(epoch)) }, ack_epoch.zxid == Zxid::NONE)
+        (
+            Leader { link, last: last.max(Zxid::begin_of(epoch)), has_ringkeeper_follower: false },
+            ack_epoch.zxid == Zxid::NONE,
+        )
     }
 
     /// Commits a transaction whose digest is off by `error`. Returns whether the member has acknowledged it.
@@ -57,7 +63,11 @@ impl Leader {
                 let state = if server == leader { PeerState::Leading } else { PeerState::Following };
                 let (zxid, config) = (self.last, None);
                 let vote = Notification { state, leader, zxid, election_epoch: 0, peer_epoch: 0, version: 2, config };
-                rig.receive_bytes(link, &[&preamble.encode()[..], &vote.encode()].concat());
+                let vote = match self.has_ringkeeper_follower && server != leader {
+                    true => Stamp::default().on_notification(&vote.encode()).into(),
+                    false => vote.encode(),
+                };
+                rig.receive_bytes(link, &[&preamble.encode()[..], &vote].concat());
             }
             rig.receive(self.link, &Packet::bare(PacketKind::Ping, self.last));
             rig.wait(50);
@@ -156,6 +166,22 @@ fn an_apache_leader_is_asked_for_one_more_snapshot() {
     rig.elect(2);
     let (mut leader, was_asked) = Leader::send_snapshot(&mut rig, 1, leader.last);
     assert!(was_asked && !is_left_within_20_s(&mut rig, &mut leader));
+}
+
+/// Server 3 may have the same mismatch, and goes first.
+#[test]
+fn the_lowest_voter_fetches_a_snapshot_after_the_turn_of_the_higher_one() {
+    let leaves_after_ms = |has_ringkeeper_follower, voters: &[i64]| {
+        let (mut rig, leader) = with_a_differing_tree();
+        let mut leader = Leader { has_ringkeeper_follower, ..leader };
+        (0..30).any(|_| !leader.commit(&mut rig, 1) || leader.is_left(&mut rig, voters)).then_some(rig.ms)
+    };
+    let [beside_apache, beside_ringkeeper] = [false, true].map(|it| leaves_after_ms(it, &[2, 3]).unwrap());
+    let delay_ms = beside_ringkeeper - beside_apache;
+    assert!(delay_ms.abs_diff(member().init_ms()) <= 1_000, "{delay_ms}");
+    assert_eq!(leaves_after_ms(true, &[2]), None);
+    let mark = Some("the lowest voter also gets its turn for a snapshot");
+    assert_eq!(marks::record(mark, || leaves_after_ms(true, &[2, 3])).0, None);
 }
 
 #[test]

@@ -44,6 +44,8 @@ pub(crate) enum DigestCheck {
 struct Mismatch {
     since: Instant,
     last: Instant,
+    /// Since when this member has wanted to fetch a snapshot.
+    due_since: Option<Instant>,
     /// When the voters were last asked whom they follow.
     polled_at: Instant,
     /// The voters that have answered since then that they follow the same leader.
@@ -128,6 +130,7 @@ impl Digests {
         let mismatch = self.mismatch.get_or_insert(Mismatch {
             since: now,
             last: now,
+            due_since: None,
             polled_at: now,
             voters_with_leader: BTreeSet::new(),
         });
@@ -150,19 +153,25 @@ impl Digests {
             return None;
         }
         mismatch.polled_at = now;
+        mismatch.due_since.get_or_insert(now);
         let voters_with_leader = std::mem::take(&mut mismatch.voters_with_leader);
         // Before the first poll, or after a pause, the answers may be old.
         let are_fresh = since_poll_ms < 2 * POLL_MS;
         Some(if are_fresh { voters_with_leader } else { BTreeSet::new() })
+    }
+
+    /// How long this member has wanted to fetch a snapshot.
+    fn due_for_ms(&self, now: Instant) -> u64 {
+        self.mismatch.as_ref().and_then(|it| it.due_since).map_or(0, |since| now.millis_since(since))
     }
 }
 
 /// After a lasting mismatch, leaves an Apache leader to fetch a snapshot, but only if the leader keeps a quorum without this
 /// member. Returning `Err` ends the role.
 ///
-/// Other ringkeeper voters may have the same mismatch, and must not all leave at once. So a member relies
+/// Other ringkeeper voters may have the same mismatch, and must not all leave at once. So a member at first relies
 /// only on Apache voters and on voters with a lower id. For example, with Apache leader 3, server 2 may leave because 1
-/// and 3 are a quorum. Server 1 stays, because it cannot rely on 2.
+/// and 3 are a quorum. Server 1 relies on 2 only after 2 has had its turn, which takes at most `initLimit`.
 pub(crate) fn resync_if_quorum_remains(
     following: &mut Following,
     ensemble: &mut Ensemble,
@@ -179,8 +188,12 @@ pub(crate) fn resync_if_quorum_remains(
     };
     let Some(voters_with_leader) = following.digests.take_poll_result(is_due, cx.now.mono) else { return Ok(()) };
     let is_apache = |voter| ensemble.voting.mesh().is_ringkeeper(voter) == Some(false);
-    let is_reliable = |voter| voter < ensemble.settings.me || is_apache(voter);
-    let stays = |voter| voters_with_leader.contains(&voter) && is_reliable(voter);
+    let me = ensemble.settings.me;
+    let goes_first = |voter| voter > me && !is_apache(voter);
+    let earlier_turns = ensemble.settings.view.voters().filter(|voter| goes_first(*voter)).count() as u64;
+    let is_own_turn = following.digests.due_for_ms(cx.now.mono) > earlier_turns * ensemble.settings.init_ms()
+        && mark("the lowest voter also gets its turn for a snapshot");
+    let stays = |voter| voter != me && voters_with_leader.contains(&voter) && (is_own_turn || !goes_first(voter));
     if ensemble.settings.observer || ensemble.settings.view.has_quorum_of(stays) {
         ensemble.connector.ask_for_snapshot();
         ensemble.trust.asked_leader = Some(leader);
