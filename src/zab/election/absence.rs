@@ -40,7 +40,7 @@ impl Election {
     }
 
     /// The server that a question names: a leader that its sender suspects, or else the sender.
-    pub(crate) fn suspect_in(notification: &Notification) -> Option<ServerId> {
+    pub fn suspect_in(notification: &Notification) -> Option<ServerId> {
         is_question(notification).then_some(notification.leader)
     }
 

@@ -22,6 +22,8 @@ struct Leader {
     last: Zxid,
     /// The other follower votes like ringkeeper, not like Apache.
     has_ringkeeper_follower: bool,
+    /// That follower also asks whom the member follows, as it does before it leaves for a snapshot.
+    is_follower_asking: bool,
 }
 
 impl Leader {
@@ -32,7 +34,12 @@ impl Leader {
         StreamChunks::new(&replica().core.tree, std::iter::empty()).for_each(|bytes| rig.receive_bytes(link, &bytes));
         rig.finish(link, epoch);
         (
-            Leader { link, last: last.max(Zxid::begin_of(epoch)), has_ringkeeper_follower: false },
+            Leader {
+                link,
+                last: last.max(Zxid::begin_of(epoch)),
+                has_ringkeeper_follower: false,
+                is_follower_asking: false,
+            },
             ack_epoch.zxid == Zxid::NONE,
         )
     }
@@ -63,11 +70,16 @@ impl Leader {
                 let state = if server == leader { PeerState::Leading } else { PeerState::Following };
                 let (zxid, config) = (self.last, None);
                 let vote = Notification { state, leader, zxid, election_epoch: 0, peer_epoch: 0, version: 2, config };
-                let vote = match self.has_ringkeeper_follower && server != leader {
-                    true => Stamp::default().on_notification(&vote.encode()).into(),
-                    false => vote.encode(),
-                };
-                rig.receive_bytes(link, &[&preamble.encode()[..], &vote].concat());
+                rig.receive_bytes(link, &preamble.encode());
+                if server == leader || !self.has_ringkeeper_follower {
+                    rig.receive_bytes(link, &vote.encode());
+                    continue;
+                }
+                if self.is_follower_asking {
+                    let question = Notification { state: PeerState::Looking, leader: server, ..vote.clone() };
+                    rig.receive_bytes(link, &Stamp::default().on_notification(&question.encode()));
+                }
+                rig.receive_bytes(link, &Stamp::default().on_notification(&vote.encode()));
             }
             rig.receive(self.link, &Packet::bare(PacketKind::Ping, self.last));
             rig.wait(50);
@@ -182,6 +194,17 @@ fn the_lowest_voter_fetches_a_snapshot_after_the_turn_of_the_higher_one() {
     assert_eq!(leaves_after_ms(true, &[2]), None);
     let mark = Some("the lowest voter also gets its turn for a snapshot");
     assert_eq!(marks::record(mark, || leaves_after_ms(true, &[2, 3])).0, None);
+}
+
+#[test]
+fn a_voter_does_not_rely_on_a_higher_one_that_wants_to_leave() {
+    let leaves = || {
+        let (mut rig, leader) = with_a_differing_tree();
+        let mut leader = Leader { has_ringkeeper_follower: true, is_follower_asking: true, ..leader };
+        (0..30).any(|_| !leader.commit(&mut rig, 1) || leader.is_left(&mut rig, &[2, 3]))
+    };
+    assert!(!leaves());
+    assert!(marks::record(Some("a voter that may be away is not relied on"), leaves).0);
 }
 
 #[test]

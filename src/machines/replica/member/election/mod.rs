@@ -116,7 +116,7 @@ impl Member {
         // If the sender is a leader that this member had given up as dead, the leader timeout may be too short.
         self.false_alarms.on_notification(from, cx.now.mono);
         if let Some(following) = self.role.following() {
-            following.on_notification(from, &notification, self.ensemble.voting.leader());
+            following.on_notification(from, &notification, &self.ensemble, cx.now.mono);
         }
 
         // The notification may carry a newer list of servers, or the guests of a reconfig.

@@ -3,7 +3,7 @@
 //!
 //! `zab/quorum.md`, section 8.3, has the rules for a mismatch.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_state::journal::Trust;
 use ringkeeper_state::mail::metrics::Counter;
@@ -61,6 +61,8 @@ pub(crate) struct Digests {
     mismatch: Option<Mismatch>,
     /// On this link, a digest has matched or the tree came as a snapshot.
     has_common_state: bool,
+    /// When each voter last showed that it is outside the leader's quorum, or wants to leave it.
+    unsettled_at: BTreeMap<ServerId, Instant>,
 }
 
 impl Digests {
@@ -144,6 +146,10 @@ impl Digests {
         }
     }
 
+    pub(crate) fn on_voter_unsettled(&mut self, voter: ServerId, now: Instant) {
+        self.unsettled_at.insert(voter, now);
+    }
+
     /// Returns the voters that have named the same leader since the last poll. The caller then polls the voters again.
     /// Returns `None` until `is_due` accepts the mismatch, and within `POLL_MS` of the last poll.
     fn take_poll_result(&mut self, is_due: impl Fn(&Mismatch) -> bool, now: Instant) -> Option<BTreeSet<ServerId>> {
@@ -160,18 +166,23 @@ impl Digests {
         Some(if are_fresh { voters_with_leader } else { BTreeSet::new() })
     }
 
-    /// How long this member has wanted to fetch a snapshot.
-    fn due_for_ms(&self, now: Instant) -> u64 {
-        self.mismatch.as_ref().and_then(|it| it.due_since).map_or(0, |since| now.millis_since(since))
+    /// The last time at which this voter may have left for a snapshot. One that `goes_first` may have done so unseen.
+    fn may_have_left_at(&self, voter: ServerId, goes_first: bool) -> Option<Instant> {
+        let due_since = self.mismatch.as_ref().and_then(|it| it.due_since).filter(|_| goes_first);
+        self.unsettled_at
+            .get(&voter)
+            .copied()
+            .filter(|_| mark("a voter that may be away is not relied on"))
+            .max(due_since)
     }
 }
 
 /// After a lasting mismatch, leaves an Apache leader to fetch a snapshot, but only if the leader keeps a quorum without this
 /// member. Returning `Err` ends the role.
 ///
-/// Other ringkeeper voters may have the same mismatch, and must not all leave at once. So a member at first relies
-/// only on Apache voters and on voters with a lower id. For example, with Apache leader 3, server 2 may leave because 1
-/// and 3 are a quorum. Server 1 relies on 2 only after 2 has had its turn, which takes at most `initLimit`.
+/// Other ringkeeper voters may have the same mismatch, and must not all leave at once. So higher ids go first. For
+/// example, with Apache leader 3, server 2 may leave because 1 and 3 are a quorum. Server 1 relies on 2 only once that
+/// has been settled for `initLimit`, the longest time that a synchronization can take.
 pub(crate) fn resync_if_quorum_remains(
     following: &mut Following,
     ensemble: &mut Ensemble,
@@ -188,12 +199,13 @@ pub(crate) fn resync_if_quorum_remains(
     };
     let Some(voters_with_leader) = following.digests.take_poll_result(is_due, cx.now.mono) else { return Ok(()) };
     let is_apache = |voter| ensemble.voting.mesh().is_ringkeeper(voter) == Some(false);
-    let me = ensemble.settings.me;
-    let goes_first = |voter| voter > me && !is_apache(voter);
-    let earlier_turns = ensemble.settings.view.voters().filter(|voter| goes_first(*voter)).count() as u64;
-    let is_own_turn = following.digests.due_for_ms(cx.now.mono) > earlier_turns * ensemble.settings.init_ms()
-        && mark("the lowest voter also gets its turn for a snapshot");
-    let stays = |voter| voter != me && voters_with_leader.contains(&voter) && (is_own_turn || !goes_first(voter));
+    let is_settled = |voter| {
+        following.digests.may_have_left_at(voter, voter > ensemble.settings.me).is_none_or(|left_at| {
+            cx.now.mono.millis_since(left_at) > ensemble.settings.init_ms()
+                && mark("the lowest voter also gets its turn for a snapshot")
+        })
+    };
+    let stays = |voter| voters_with_leader.contains(&voter) && (is_apache(voter) || is_settled(voter));
     if ensemble.settings.observer || ensemble.settings.view.has_quorum_of(stays) {
         ensemble.connector.ask_for_snapshot();
         ensemble.trust.asked_leader = Some(leader);

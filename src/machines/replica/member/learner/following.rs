@@ -16,7 +16,7 @@ use ringkeeper_wire::codec::peer::TOUCH_BYTES;
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::detector::{Probes, Suspicion};
-use ringkeeper_zab::{Learner, Learners, ObserverMaster, View};
+use ringkeeper_zab::{Election, Learner, Learners, ObserverMaster, View};
 
 use super::dialling::LeaderConnection;
 use super::digests::Digests;
@@ -124,13 +124,22 @@ impl Following {
         }
     }
 
-    /// Handles a notification in which `from` says whom it follows. `leader` is the ensemble's leader, even if this
-    /// server is connected to an observer master.
-    pub(crate) fn on_notification(&mut self, from: ServerId, notification: &Notification, leader: ServerId) {
+    /// Handles a notification in which `from` says whom it follows.
+    pub(crate) fn on_notification(
+        &mut self,
+        from: ServerId,
+        notification: &Notification,
+        ensemble: &Ensemble,
+        now: Instant,
+    ) {
+        let (leader, settings) = (ensemble.voting.leader(), &ensemble.settings);
         if notification.leader == self.source() && notification.state != PeerState::Looking {
             // After a digest mismatch, this member leaves to fetch a snapshot only if enough others stay with the
             // leader. Count the sender as staying.
             self.digests.on_voter_with_same_leader(from);
+        } else if settings.view.is_voter(from) && (from > settings.me || Election::suspect_in(notification).is_none()) {
+            // A voter asks before it leaves for a snapshot. One with a lower id waits for this member.
+            self.digests.on_voter_unsettled(from, now);
         }
         let expected = if from == leader { PeerState::Leading } else { PeerState::Following };
         if from == self.source() && notification.state == expected {
