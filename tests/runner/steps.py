@@ -164,8 +164,9 @@ STEPS += [
          needs_server=True, on_lto=True, must_count=False),
     replace(suite("locks", NIGHTLY, f"tests/soak/locks.py --minutes 10 --seed {NEW_SEED}", "system debian venv jars39"),
             on_lto=True),
+    # Apache's tests give a whole ensemble of JVMs 30 s to start, which is too short beside other steps.
     replace(suite("operate-long", NIGHTLY, "python3 tests/operate/run.py --long", "system debian jars39 kazoo cclient monitoring upstream"),
-            on_lto=True),
+            on_lto=True, runs_alone=True),
     replace(suite("hostile-long", NIGHTLY, "python3 tests/hostile/run.py --attacks further", "system debian"),
             on_lto=True, runs_alone=True),
     # It builds its own server, but the helpers in tests/install/common.py cannot be imported without a binary.
