@@ -183,10 +183,8 @@ impl<M: Machine> Cluster<M> {
         disrupt: impl Fn(&mut Self, usize) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         for worked_us in (1..).map(|seconds| seconds * 1_000_000) {
-            // The last disruption may have ended the latest epoch. The election is no time with a quorum.
-            let latest = self.ground_truth.leaders_by_epoch.iter().next_back();
-            let ended = latest.filter(|(_, it)| it.established && !self.serves(it.member)).map(|(epoch, _)| *epoch);
-            self.await_leader_after(ended.unwrap_or(Epoch::ZERO), self.plan.election_us())?;
+            // An election is no time with a quorum.
+            self.await_leader_after(Epoch::ZERO, self.plan.election_us())?;
             self.run_until(self.now_us + 1_000_000)?;
             let Some((session, _)) = self.ground_truth.commits.model.sessions_at(i64::MAX).next() else { break };
             if worked_us > within_us {

@@ -324,7 +324,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Waits until every running voter has synchronized with one leader, in an epoch after `epoch`.
-    /// `Epoch::ZERO` accepts any epoch.
+    /// `Epoch::ZERO` accepts any epoch. A leader that has failed or stepped down does not count.
     pub(super) fn await_leader_after(&mut self, epoch: Epoch, within_us: u64) -> Result<(), Failure> {
         let end = self.now_us + within_us;
         loop {
@@ -332,7 +332,8 @@ impl<M: Machine> Cluster<M> {
             let voters = voters.fold(0, |mask, member| mask | 1 << member);
             let last = self.ground_truth.leaders_by_epoch.iter().next_back();
             if last.is_some_and(|(last, leadership)| {
-                *last > epoch && leadership.established && leadership.synced_mask & voters == voters
+                let is_followed = leadership.established && leadership.synced_mask & voters == voters;
+                *last > epoch && is_followed && self.serves(leadership.member)
             }) {
                 return Ok(());
             }
