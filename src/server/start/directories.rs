@@ -110,7 +110,7 @@ impl DirectoryState {
             (_, Some(mark)) if is_standalone && !found.has_data && !is_unreadable(&dirs) => Err(DataError::new(
                 "RK2013",
                 format!(
-                    "data vanished under a running server, and is still missing. Put it back, or import a backup. \
+                    "data vanished under a running server, and is still missing. Put it back, or restore a backup. \
                  To go on without it, delete {}",
                     mark.display()
                 ),
