@@ -40,7 +40,17 @@ pub struct DataDirs {
 /// The lock of a running server. The kernel releases it when the process ends, for any reason.
 #[derive(Debug)]
 pub struct Lock {
-    _files: Vec<File>,
+    files: Vec<File>,
+}
+
+impl Drop for Lock {
+    /// Closing the files is not enough. A child process that another thread is starting shares them until its `exec`.
+    fn drop(&mut self) {
+        for file in &self.files {
+            // If this fails, the lock ends with the last descriptor.
+            let _ = file.unlock();
+        }
+    }
 }
 
 /// Why the data directory cannot be used.
@@ -103,7 +113,7 @@ impl DataDirs {
                 .and_then(|()| sync_directory(folder))
                 .map_err(|error| LockError::Io { path: folder.clone(), error })?;
         }
-        Ok(Lock { _files: files })
+        Ok(Lock { files })
     }
 
     /// The directory of the snapshots.
@@ -302,6 +312,16 @@ mod tests {
         let text = dirs.lock().unwrap_err().to_string();
         assert!(text.contains(&format!("pid {}", std::process::id())), "{text}");
         assert!(text.contains(root.to_str().unwrap()), "{text}");
+        drop(held);
+        dirs.lock().unwrap();
+    }
+
+    #[test]
+    fn inherited_descriptors_do_not_keep_a_dropped_lock() {
+        let temp = tempfile::tempdir().unwrap();
+        let dirs = DataDirs::new(&temp.path().join("data"), &temp.path().join("log"));
+        let held = dirs.lock().unwrap();
+        let _inherited = Vec::from_iter(held.files.iter().map(|it| it.try_clone().unwrap()));
         drop(held);
         dirs.lock().unwrap();
     }
