@@ -22,8 +22,9 @@ struct Leader {
     last: Zxid,
     /// The other follower votes like ringkeeper, not like Apache.
     has_ringkeeper_follower: bool,
-    /// That follower also asks whom the member follows, as it does before it leaves for a snapshot.
-    is_follower_asking: bool,
+    /// The other follower also votes in an election, or asks whom the member follows, as it does before it leaves for a
+    /// snapshot.
+    is_follower_looking: bool,
 }
 
 impl Leader {
@@ -38,7 +39,7 @@ impl Leader {
                 link,
                 last: last.max(Zxid::begin_of(epoch)),
                 has_ringkeeper_follower: false,
-                is_follower_asking: false,
+                is_follower_looking: false,
             },
             ack_epoch.zxid == Zxid::NONE,
         )
@@ -71,15 +72,15 @@ impl Leader {
                 let (zxid, config) = (self.last, None);
                 let vote = Notification { state, leader, zxid, election_epoch: 0, peer_epoch: 0, version: 2, config };
                 rig.receive_bytes(link, &preamble.encode());
-                if server == leader || !self.has_ringkeeper_follower {
-                    rig.receive_bytes(link, &vote.encode());
-                    continue;
+                let looking = Notification { state: PeerState::Looking, leader: server, ..vote.clone() };
+                let is_looking = server != leader && self.is_follower_looking;
+                for bytes in is_looking.then_some(looking).into_iter().chain([vote]).map(|it| it.encode()) {
+                    let is_stamped = server != leader && self.has_ringkeeper_follower;
+                    rig.receive_bytes(
+                        link,
+                        &if is_stamped { Stamp::default().on_notification(&bytes).into() } else { bytes },
+                    );
                 }
-                if self.is_follower_asking {
-                    let question = Notification { state: PeerState::Looking, leader: server, ..vote.clone() };
-                    rig.receive_bytes(link, &Stamp::default().on_notification(&question.encode()));
-                }
-                rig.receive_bytes(link, &Stamp::default().on_notification(&vote.encode()));
             }
             rig.receive(self.link, &Packet::bare(PacketKind::Ping, self.last));
             rig.wait(50);
@@ -197,14 +198,16 @@ fn the_lowest_voter_fetches_a_snapshot_after_the_turn_of_the_higher_one() {
 }
 
 #[test]
-fn a_voter_does_not_rely_on_a_higher_one_that_wants_to_leave() {
-    let leaves = || {
-        let (mut rig, leader) = with_a_differing_tree();
-        let mut leader = Leader { has_ringkeeper_follower: true, is_follower_asking: true, ..leader };
-        (0..30).any(|_| !leader.commit(&mut rig, 1) || leader.is_left(&mut rig, &[2, 3]))
-    };
-    assert!(!leaves());
-    assert!(marks::record(Some("a voter that may be away is not relied on"), leaves).0);
+fn a_voter_relies_on_no_follower_that_may_be_away_whatever_its_software() {
+    for has_ringkeeper_follower in [false, true] {
+        let leaves = || {
+            let (mut rig, leader) = with_a_differing_tree();
+            let mut leader = Leader { has_ringkeeper_follower, is_follower_looking: true, ..leader };
+            (0..30).any(|_| !leader.commit(&mut rig, 1) || leader.is_left(&mut rig, &[2, 3]))
+        };
+        assert!(!leaves());
+        assert!(marks::record(Some("a voter that may be away is not relied on"), leaves).0);
+    }
 }
 
 #[test]

@@ -198,14 +198,15 @@ pub(crate) fn resync_if_quorum_remains(
             || !has_common_state && cx.now.mono.millis_since(mismatch.last) >= IDLE_MISMATCH_MS
     };
     let Some(voters_with_leader) = following.digests.take_poll_result(is_due, cx.now.mono) else { return Ok(()) };
-    let is_apache = |voter| ensemble.voting.mesh().is_ringkeeper(voter) == Some(false);
     let is_settled = |voter| {
-        following.digests.may_have_left_at(voter, voter > ensemble.settings.me).is_none_or(|left_at| {
+        // Apache never leaves to fetch a snapshot, but it may still be synchronizing.
+        let goes_first = voter > ensemble.settings.me && ensemble.voting.mesh().is_ringkeeper(voter) != Some(false);
+        following.digests.may_have_left_at(voter, goes_first).is_none_or(|left_at| {
             cx.now.mono.millis_since(left_at) > ensemble.settings.init_ms()
                 && mark("the lowest voter also gets its turn for a snapshot")
         })
     };
-    let stays = |voter| voters_with_leader.contains(&voter) && (is_apache(voter) || is_settled(voter));
+    let stays = |voter| voters_with_leader.contains(&voter) && (voter == following.source() || is_settled(voter));
     if ensemble.settings.observer || ensemble.settings.view.has_quorum_of(stays) {
         ensemble.connector.ask_for_snapshot();
         ensemble.trust.asked_leader = Some(leader);
