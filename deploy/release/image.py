@@ -91,7 +91,7 @@ def write(material, out):
     machine = {"architecture": material.architecture, "os": "linux"}
     about = {"title": "ringkeeper", "version": VERSION, "description": PACKAGE["description"], "licenses": PACKAGE["license"]}
     labels = {f"org.opencontainers.image.{key}": value for key, value in about.items()}
-    layer = blob("layer.v1.tar+gzip", gzip.compress(files, mtime=0))
+    layer = blob("layer.v1.tar+gzip", gzip.compress(files, 9, mtime=0))
     config = blob("config.v1+json", machine | {"created": created, "config": settings() | {"Labels": labels}, "history": [{"created": created}],
                                                "rootfs": {"type": "layers", "diff_ids": [digest(files)]}})
     manifest = blob("manifest.v1+json",
