@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::Query;
 use ringkeeper_state::tree::ZnodeInfo;
 use ringkeeper_sys::gzip;
+use ringkeeper_sys::text::find_ignoring_ascii_case;
 use ringkeeper_wire::base::{limits, path};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -92,7 +93,7 @@ fn matched(info: &ZnodeInfo, text: &str, in_value: bool, unpacker: &mut Unpacker
     }
     let content = unpacker.unpack(data);
     let value = String::from_utf8_lossy(content.as_deref().unwrap_or(data));
-    let at = if in_value { value.to_ascii_lowercase().find(text)? } else { 0 };
+    let at = if in_value { find_ignoring_ascii_case(&value, text)? } else { 0 };
     let start = value.floor_char_boundary(at.saturating_sub(BYTES_BEFORE_MATCH));
     Some(json!({ "path": path, "excerpt": value[start..value.floor_char_boundary(start + EXCERPT_BYTES)] }))
 }

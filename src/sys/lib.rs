@@ -26,3 +26,4 @@ pub mod recycler;
 #[allow(unsafe_code)]
 pub mod socket;
 pub mod socket_owner;
+pub mod text;
