@@ -92,8 +92,27 @@ fn matched(info: &ZnodeInfo, text: &str, in_value: bool, unpacker: &mut Unpacker
         return None;
     }
     let content = unpacker.unpack(data);
-    let value = String::from_utf8_lossy(content.as_deref().unwrap_or(data));
-    let at = if in_value { find_ignoring_ascii_case(&value, text)? } else { 0 };
+    let bytes = content.as_deref().unwrap_or(data);
+    let offset = if in_value { find_ignoring_ascii_case(bytes, text)? } else { 0 };
+    Some(json!({ "path": path, "excerpt": excerpt(bytes, offset) }))
+}
+
+/// The text around `offset`.
+fn excerpt(bytes: &[u8], offset: usize) -> String {
+    // Replacing invalid bytes moves the offset.
+    let (value, at) = (String::from_utf8_lossy(bytes), String::from_utf8_lossy(&bytes[..offset]).len());
     let start = value.floor_char_boundary(at.saturating_sub(BYTES_BEFORE_MATCH));
-    Some(json!({ "path": path, "excerpt": value[start..value.floor_char_boundary(start + EXCERPT_BYTES)] }))
+    value[start..value.floor_char_boundary(start + EXCERPT_BYTES)].to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_excerpt_shows_a_match_that_follows_binary_data() {
+        let bytes = [&[0xff; 500][..], "Größe=7".as_bytes()].concat();
+        let offset = find_ignoring_ascii_case(&bytes, "größe").unwrap();
+        assert_eq!(excerpt(&bytes, offset), format!("{}Größe=7", "\u{fffd}".repeat(10)));
+    }
 }

@@ -1,8 +1,8 @@
-//! Searches text.
+//! Searches bytes for text.
 
-/// The byte offset of the first occurrence of `lower` in `text`, ignoring ASCII case. `lower` must be in lower case.
+/// The offset of the first occurrence of `lower` in `bytes`, ignoring ASCII case. `lower` must be in lower case.
 // The console is optimized for size. If this were inlined there, its loops would not be vectorized.
 #[inline(never)]
-pub fn find_ignoring_ascii_case(text: &str, lower: &str) -> Option<usize> {
-    text.to_ascii_lowercase().find(lower)
+pub fn find_ignoring_ascii_case(bytes: &[u8], lower: &str) -> Option<usize> {
+    memchr::memmem::find(&bytes.to_ascii_lowercase(), lower.as_bytes())
 }
