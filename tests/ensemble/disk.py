@@ -15,6 +15,8 @@ from pathlib import Path
 VERSION_1 = Path("/sys/fs/cgroup/blkio")
 VERSION_2 = Path("/sys/fs/cgroup")
 SMALL_BYTES = 256 << 20
+# The whole machine shares its control groups, but a pid means something only in its own namespace.
+GROUP_PREFIX = f"rk{os.stat('/proc/self/ns/pid').st_ino}."
 
 
 class Disks:
@@ -27,7 +29,7 @@ class Disks:
         self.limited, self.probed = {}, {}
 
     def _group(self, sid):
-        return (VERSION_1 if self.version == 1 else VERSION_2) / f"rk{self.owner}-{sid}"
+        return (VERSION_1 if self.version == 1 else VERSION_2) / f"{GROUP_PREFIX}{self.owner}-{sid}"
 
     def _make(self):
         if os.geteuid() != 0:
@@ -110,8 +112,8 @@ class Disks:
 def remove_left_behind():
     """Removes the groups of runs whose process is gone."""
     for root in (VERSION_1, VERSION_2):
-        for group in root.glob("rk*-*"):
-            owner = group.name[2:].split("-")[0]
+        for group in root.glob(f"{GROUP_PREFIX}*-*"):
+            owner = group.name.removeprefix(GROUP_PREFIX).split("-")[0]
             if owner.isdigit() and not os.path.exists(f"/proc/{owner}"):
                 try:
                     group.rmdir()
