@@ -164,7 +164,7 @@ spec:
       terminationGracePeriodSeconds: 70
       containers:
         - name: zookeeper
-          image: ringkeeper:0.8.0
+          image: ringkeeper:0.9.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

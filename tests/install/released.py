@@ -4,8 +4,8 @@ import os
 import subprocess
 from pathlib import Path
 
-LAST = "0.7.0"
-COMMITS = {LAST: "26fce80d"}
+LAST = "0.8.0"
+COMMITS = {LAST: "a33dcc2f"}
 
 
 def binary(version):
