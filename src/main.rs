@@ -56,7 +56,10 @@ fn run(Cli { command, log }: Cli) -> Outcome<ExitCode> {
         Command::Tune(args) => tools::tune::run(&args, &args.config()?).or_code("RK1404"),
         Command::Help(args) => cli::manual::help(&args),
         Command::Explain(args) => cli::manual::explain(&args),
-        Command::Shell(args) => return Ok(tools::shell::run(*args)),
+        Command::Shell(args) => match args.help_topic() {
+            Some(command) => cli::help_of_shell(command),
+            None => return Ok(tools::shell::run(*args)),
+        },
         Command::Completions { shell } => return Ok(cli::completions(shell)),
         Command::Cert(args) => tools::cert::make(&args).map(|lines| out!("{lines}")).or_code("RK1205"),
         Command::Bench(args) => tools::bench::run(*args),
@@ -91,15 +94,7 @@ fn read_command_line(words: &[String], form: Form) -> Outcome<Cli> {
         Ok(Err(error)) => cli::suggest::with_tips(error, words),
         Err(why) => return Err(CommandError::new("RK6050", why).with_exit_code(2)),
     };
-    if !message.use_stderr() {
-        output::record(message.print());
-        return Err(CommandError::silent(0));
-    }
-    if form == Form::Text {
-        message.exit();
-    }
-    let text = message.to_string();
-    Err(CommandError::new("RK1007", text.trim_start_matches("error: ").trim_end()).with_exit_code(2))
+    cli::show(message, form)
 }
 
 /// How long printing a panic and its backtrace may take.

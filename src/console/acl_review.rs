@@ -1,15 +1,11 @@
 //! Finds the mistakes in a new ACL that the server would accept, or would refuse without saying why.
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use ringkeeper_http::Failure;
-use ringkeeper_state::tree::acl;
 use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_state::tree::{acl, acl_input};
 use ringkeeper_wire::base::{Acl, Id, Perms};
 
 use super::bad_request;
-
-/// The length of SHA-1, the shortest hash of a digest identity.
-const HASH_BYTES_MIN: usize = 20;
 
 /// Returns the permissions that the author, who has `ids`, would need to repair the znode and would not have.
 /// `present` is the ACL that `new` replaces.
@@ -19,17 +15,8 @@ pub(super) fn lost_permissions(
     ids: &[Id],
     rules: &AuthRules,
 ) -> Result<Vec<&'static str>, Failure> {
-    let is_hashed = |id: &str| {
-        let hash = id.split_once(':').and_then(|(_, hash)| BASE64_STANDARD.decode(hash).ok());
-        hash.is_some_and(|it| it.len() >= HASH_BYTES_MIN)
-    };
-    let is_new = |id: &Id| present.iter().all(|it| it.id != *id);
-    // The message must not quote the id, which is likely a password.
-    if new.iter().any(|it| it.id.scheme == "digest" && !is_hashed(&it.id.id) && is_new(&it.id)) {
-        return Err(bad_request(
-            "the id of a digest entry must be USER:HASH, and not USER:PASSWORD: log in as that user and choose the scheme `auth`",
-        ));
-    }
+    let is_new = |entry: &&Acl| present.iter().all(|it| it.id != entry.id);
+    new.iter().filter(is_new).try_for_each(acl_input::check).map_err(bad_request)?;
     let logins = Vec::from_iter(ids.iter().filter(|id| rules.proves(&id.scheme)));
     let (for_author, mut stored): (Vec<_>, Vec<_>) = new.iter().cloned().partition(|it| it.id.scheme == "auth");
     if let Some(perms) = for_author.iter().map(|it| it.perms).reduce(|all, it| all | it) {

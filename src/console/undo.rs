@@ -187,7 +187,9 @@ async fn perform_undo(_: Editor, user: User, Json(confirmed): Json<Order>) -> An
         sent.map_err(|WriteError { failure: Failure { status, error, .. }, is_unsent }| {
             // The steps of a request that was sent but not answered may or may not have been applied.
             let unconfirmed_count = if status == StatusCode::SERVICE_UNAVAILABLE && !is_unsent { count } else { 0 };
-            Failure::new(status, format!("{error}; {}", progress(&steps, applied_count, unconfirmed_count)))
+            let advice =
+                if applied_count + unconfirmed_count == 0 { "" } else { "; run the same undo again to do the rest" };
+            Failure::new(status, format!("{error}; {}{advice}", progress(&steps, applied_count, unconfirmed_count)))
         })?;
         applied_count += count;
     }

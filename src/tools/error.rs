@@ -107,6 +107,15 @@ impl CommandError {
         CommandError { message: self.message.map(|message| format!("{text}{message}")), ..self }
     }
 
+    pub(crate) fn with_message(self, message: &str) -> CommandError {
+        CommandError { message: Some(message.to_owned()), ..self }
+    }
+
+    /// Gives the silent error of a signal a message, so that its hints are printed.
+    pub(crate) fn or_interrupted(self) -> CommandError {
+        if self.is_silent() { self.with_message("interrupted") } else { self }
+    }
+
     /// Names the znode or the file that the error is about.
     pub(crate) fn about(self, subject: impl Display) -> CommandError {
         self.after(format_args!("{subject}: "))

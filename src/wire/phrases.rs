@@ -28,3 +28,6 @@ pub const SET_ASIDE_ADVICE: &str = "It may hold the only copy of a write, so the
 
 /// Begins the line of `srvr` with the mode and the fingerprint of the access rules.
 pub const ACCESS_RULES: &str = "Access rules: ";
+
+/// A line of `srvr` if the server has `enforceQuota=true`.
+pub const QUOTAS_ENFORCED: &str = "Hard quotas: enforced";

@@ -42,7 +42,7 @@ def precedence():
         run(f"profile set here -s {server.where} --admin {server.admin} --user super --password-file pw")
         run(f"profile set away -s {nobody} --admin {nobody}")
         run("shell --profile here create /locked")
-        run("shell --yes acl /locked digest:nobody:x:r --profile here")
+        run("shell --yes acl /locked ip:192.0.2.1:r --profile here")
         for line in ("shell cat /locked", "status --wait 60", "slow", "bench -q --duration 100ms --connections 1 --keys 1"):
             run(f"{line} --profile here", cwd="/")
         run("shell cat /locked", RINGKEEPER_PROFILE="here")

@@ -15,7 +15,7 @@ def without_progress(said):
 
 @pytest.fixture(params=["ringkeeper", "apache39"])
 def server(request, ensemble):
-    return ensemble([request.param])[1]
+    return ensemble([request.param], settings="enforceQuota=true\n")[1]
 
 
 @pytest.fixture

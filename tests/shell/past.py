@@ -214,12 +214,10 @@ def undo_that_stops_halfway(rig):
     for n in range(3):
         rig.zk.delete(f"/half/{n}")
     rig.zk.set("/half/z/x", b"new")
+    has(run(rig, *undo, code=6).err, "setData /half/z/x: an access rule or the ACL does not allow it; nothing was changed.*RK8021")
+    same(rig.zk.get_children("/half"), ["z"])
     line = Line(rig, loses=b"/half/0\x00\x09\x27\xc0")  # The path, and the length of its value.
-    has(run(rig, *undo, "-s", line.address, code=7).err, "none of 4 writes is known to be made; the next 1 may be made.*RK8022")
-    rig.zk.delete("/half/0", recursive=True)
-    has(run(rig, *undo, code=6).err,
-        "setData /half/z/x: an access rule or the ACL does not allow it; 2 of 4 writes are made, the last is create /half/1;.*RK8022")
-    same(sorted(rig.zk.get_children("/half")), ["0", "1", "z"])
+    has(run(rig, *undo, "-s", line.address, code=7, **SUPER).err, "none of 4 writes is known to be made; the next 1 may be made.*RK8022")
     run(rig, *undo, **SUPER)
     same(rig.dump("/half"), before)
 

@@ -19,13 +19,13 @@ skips.need_for_step("shell", "debian", "jars39")
 
 from rig import Rig  # noqa: E402, I001
 from common import judge, named  # noqa: E402
-import commands, jobs, keeper, logins, pages, past, recipes, scripts, terminal  # noqa: E401, E402
+import commands, jobs, keeper, logins, pages, past, recipes, scripts, terminal, writes  # noqa: E401, E402
 
 EVERYWHERE = [*pages.CHECKS, *commands.CHECKS, *recipes.CHECKS, logins.passwords]
 CHECKS = {
     "ringkeeper": [*EVERYWHERE, *recipes.OUTAGES, *terminal.CHECKS, recipes.the_console, logins.tls, logins.kerberos, scripts.zkserver_life,
-                   *jobs.CHECKS, *keeper.CHECKS, *past.CHECKS],
-    "apache39": [*EVERYWHERE, logins.tls, recipes.locks_with_curator, pages.the_manuals_ensemble, *scripts.COMPARISONS],
+                   *jobs.CHECKS, *keeper.CHECKS, *past.CHECKS, *writes.CHECKS, *writes.OWN_CHECKS],
+    "apache39": [*EVERYWHERE, logins.tls, recipes.locks_with_curator, pages.the_manuals_ensemble, *scripts.COMPARISONS, *writes.CHECKS],
     "apache38": [*EVERYWHERE, pages.the_manuals_ensemble, past.apache_has_no_history],
 }
 

@@ -45,7 +45,7 @@ def timed(work, *arguments, **options):
 
 def measure(shape, count, delay):
     """Milliseconds, by command or route."""
-    desk, rows = Desk(one := Ensemble(1, tick=2000, prealloc=65536)), {}
+    desk, rows = Desk(one := Ensemble(1, tick=2000, prealloc=65536, settings="enforceQuota=true\n")), {}
     with one, tempfile.TemporaryDirectory() as folder:
         member = one[1]
         with member.connect() as client:

@@ -33,7 +33,7 @@ const LOGIN_KEYS: [&str; 5] = ["user", "password-file", "login", "keytab", "serv
 
 /// The read-only subcommands. The interactive shell is not one of them.
 const READ_ONLY_COMMANDS: &str = "status history slow ok-to-stop bench tune list ls tree find grep du cat stat diff watch tail who owner watchers \
-                       whoami top word refusals";
+                       whoami top word refusals help";
 /// These subcommands can overwrite much data, so even an explicit `--server` must agree with the profile.
 const OVERWRITING_COMMANDS: [&str; 3] = ["save", "restore", "undo"];
 

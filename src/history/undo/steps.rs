@@ -280,5 +280,5 @@ pub fn progress(steps: &[Step], done: usize, unanswered: usize) -> String {
     if let Some(step) = steps[done + unanswered..].iter().filter(is_acl).find(|step| narrowed.contains(step.path())) {
         text += &format!("; clients may be shut out until {} has its old ACL", step.path());
     }
-    text + "; run the same undo again to do the rest"
+    text
 }

@@ -6,7 +6,7 @@ use ringkeeper_state::access::RecentRefusals;
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_state::mail::{QuotaReport, Report, Service, Sizes, TreeReport};
 use ringkeeper_wire::phrases::{
-    CANNOT_DIAL, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, REFUSING, SET_ASIDE, WOULD_NOT_START,
+    CANNOT_DIAL, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, QUOTAS_ENFORCED, REFUSING, SET_ASIDE, WOULD_NOT_START,
 };
 
 use super::Word;
@@ -134,7 +134,8 @@ fn server_status(word: Word, report: &Report) -> String {
         let [last, min, max] = last_min_max(&leading.proposal_sizes);
         writeln!(text, "Proposal sizes last/min/max: {last}/{min}/{max}").expect("a String takes everything");
     }
-    // The remaining lines are ringkeeper's own, and appear only if there is a problem.
+    // The remaining lines are ringkeeper's own. A healthy server with default settings has none of them.
+    text.extend(replica.enforces_quotas.then(|| format!("{QUOTAS_ENFORCED}\n")));
     if let Some(trouble) = replica.member.as_ref().and_then(|member| member.trouble) {
         writeln!(text, "Trouble: {trouble}").expect("a String takes everything");
     }

@@ -256,6 +256,7 @@ pub struct ReplicaReport {
     /// The recent history of the tree's digest, as (zxid, digest), oldest first. `hash` prints it.
     pub digests: Vec<(Zxid, i64)>,
     pub trace_mask: i64,
+    pub enforces_quotas: bool,
     /// Filled for `Metrics`: the limits (-1 if unset) and the usage of each quota.
     pub quotas: Vec<QuotaReport>,
     /// Filled for `Metrics`.

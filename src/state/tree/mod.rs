@@ -22,10 +22,12 @@
 //! | `info` | scans for the web console |
 //! | `snapshot`, `loader` | iterating over the znodes for a snapshot, and building a tree from a snapshot |
 //! | `acl`, `auth`, `ip` | permissions and identities |
+//! | `acl_input` | the ACLs that people give to the shell and the console |
 //!
 //! The tree does not track connections, session timeouts or durability.
 
 pub mod acl;
+pub mod acl_input;
 mod acl_table;
 mod apply;
 pub mod auth;

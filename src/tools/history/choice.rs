@@ -5,8 +5,6 @@
 
 use std::io::{self, IsTerminal};
 
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Command, FromArgMatches};
 use ringkeeper_history::answers::{Accident, LastAccident, Selection};
 use ringkeeper_history::moment::utc;
 use ringkeeper_history::undo::{quoted, reset_command};
@@ -14,10 +12,10 @@ use ringkeeper_wire::base::Zxid;
 use serde_json::json;
 
 use super::list::users;
-use super::source::Place;
 use crate::error::Outcome;
 use crate::shell::context::{Shell, ask_unless_cancelled};
 use crate::shell::failure::Kind;
+use crate::shell::given::GivenConnection;
 use crate::shell::output::{Format, note};
 use crate::shell::text::{ago, plural};
 
@@ -29,38 +27,6 @@ pub(super) enum Choice {
     Changes(Selection),
     /// The whole subtree, as it was after this transaction.
     Subtree(Zxid),
-}
-
-/// The connection options on this command line, each with a space before it. No option takes a secret as its value.
-#[derive(Clone, Debug)]
-pub(super) struct GivenConnection(String);
-
-impl FromArgMatches for GivenConnection {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let place = Place::augment_args(Command::new("undo"));
-        let with_value = place.get_arguments().filter(|it| it.get_action().takes_values());
-        let options = with_value.filter_map(|it| Some((it.get_id().as_str(), it.get_long()?)));
-        let given = options.chain([("profile", "profile")]).filter_map(|(id, name)| {
-            let value = matches.try_get_raw(id).ok()??.next_back()?.to_string_lossy();
-            (matches.value_source(id) == Some(ValueSource::CommandLine))
-                .then(|| format!(" --{name} {}", quoted(&value)))
-        });
-        Ok(GivenConnection(given.collect()))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|new| *self = new)
-    }
-}
-
-impl Args for GivenConnection {
-    fn augment_args(command: Command) -> Command {
-        command
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        command
-    }
 }
 
 /// Writes commands that run as printed: they reach the same ensemble, and have the options that the user gave.
@@ -84,14 +50,14 @@ impl Commands {
             None => String::new(),
         };
         let flags = only_missing.then_some(" --only-missing").into_iter().chain(yes.then_some(" --yes")).collect();
-        Commands { connection: connection.0.clone(), overwrite, flags }
+        Commands { connection: connection.to_string(), overwrite, flags }
     }
 
     pub(super) fn undo(&self, selection: Selection, path: &str) -> String {
         format!("{}{}{}{}", selection.command(path), self.overwrite, self.connection, self.flags)
     }
 
-    fn reset(&self, path: &str, zxid: Zxid) -> String {
+    pub(super) fn reset(&self, path: &str, zxid: Zxid) -> String {
         format!("{}{}{}", reset_command(path, zxid), self.connection, self.flags)
     }
 }

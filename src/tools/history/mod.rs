@@ -14,7 +14,6 @@ mod choice;
 mod list;
 mod members;
 pub(crate) mod offline;
-mod preflight;
 mod preview;
 mod request;
 mod restore;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use ringkeeper_client::{Client, Error, Options};
 use ringkeeper_history::answers::Znode;
-use ringkeeper_history::undo::{Plan, Reason, Subtree, is_system, plan, upwards};
+use ringkeeper_history::undo::{Plan, Reason, Subtree, is_system, plan, quoted, upwards};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::ErrorCode;
 
@@ -18,6 +18,7 @@ use crate::admin::{AdminPorts, Identity, anonymous_options, check_same_ensemble}
 use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::comma_separated;
 use crate::shell::args::CommonFlags;
+use crate::shell::batch;
 use crate::shell::context::Shell;
 use crate::shell::failure::Kind;
 use crate::shell::output::note;
@@ -50,7 +51,9 @@ pub(crate) fn restore_subtree(
         note(&format!("Into {}:", target.name(ensemble.as_ref())));
         let current_state = target.read()?;
         znodes.retain(|it| within(path, &it.path).is_some() || current_state.missing_parents.contains(&it.path));
-        let mut done = target.reset_to(znodes[..].into(), &current_state)?;
+        let words = std::env::args_os().skip(1).map(|word| format!(" {}", quoted(&word.to_string_lossy())));
+        let mut done =
+            target.reset_to(znodes[..].into(), &current_state, &format!("ringkeeper{}", String::from_iter(words)))?;
         // With `--only-missing`, a znode that another client has already created again is skipped, with a message. The
         // user asked for exactly that, so it does not count as a failure.
         done.left_out.retain(|_, why| *why != Reason::Recreated);
@@ -172,7 +175,13 @@ impl<'a> Target<'a> {
     }
 
     /// Shows the plan, asks for confirmation, and writes. Returns the plan, including the znodes that were skipped.
-    pub(super) fn reset_to(&self, past_state: Subtree<'_>, current_state: &CurrentSubtree) -> Outcome<Plan> {
+    /// `finish` is the command that resets the subtree to the same state.
+    pub(super) fn reset_to(
+        &self,
+        past_state: Subtree<'_>,
+        current_state: &CurrentSubtree,
+        finish: &str,
+    ) -> Outcome<Plan> {
         let mut previewed = plan(past_state, current_state.subtree());
         if self.only_missing {
             // Warn of znodes that were created again, but empty or with a wider ACL. This mode does not repair them.
@@ -186,12 +195,13 @@ impl<'a> Target<'a> {
         }
         preview::show(self.shell, &previewed, self.shell.flags.dry_run)?;
         if !previewed.differences.is_empty() {
-            let steps = apply::steps(&self.client, &previewed)?;
+            let mut steps = apply::steps(&self.client, &previewed)?;
             let effect = format!("To do: {}, in {}.", previewed.summary(), plural(apply::count(&steps), "transaction"));
             if self.shell.flags.dry_run {
                 note(&effect);
                 return Ok(previewed);
             }
+            apply::check(&self.client, &previewed, &mut steps)?;
             self.shell.confirm(|| effect)?;
             // Read the subtree again, and make sure that the plan is still the one that the user confirmed. The version
             // checks of the writes would miss a new child, a new ACL, and a znode that was deleted and created again.
@@ -201,7 +211,7 @@ impl<'a> Target<'a> {
                 return Err(Kind::Conflict.because(error.hint("run the command again, or add --only-missing")));
             }
             let conflicts = if self.only_missing { Conflicts::SkipExisting } else { Conflicts::Stop };
-            for path in apply::write(&self.client, &previewed, steps, conflicts)? {
+            for path in batch::finishing(finish, || apply::write(&self.client, &previewed, steps, conflicts))? {
                 note(&format!("Left out: {path}: somebody else has just created it."));
                 previewed.left_out.insert(path, Reason::Recreated);
             }

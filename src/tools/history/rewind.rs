@@ -10,7 +10,7 @@ use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::{Force, Subtree, contradiction, plan};
 use ringkeeper_wire::base::{SessionId, Zxid};
 
-use super::choice::{Choice, Commands, GivenConnection};
+use super::choice::{Choice, Commands};
 use super::members::Members;
 use super::restore::{Target, check_all_restored, check_path};
 use super::source::{Place, READING, Source, moment, point, print_caveats, unchanged};
@@ -20,6 +20,7 @@ use crate::error::Outcome;
 use crate::operate::with_progress;
 use crate::shell::context::Shell;
 use crate::shell::failure::Kind;
+use crate::shell::given::GivenConnection;
 use crate::shell::output::note;
 use crate::shell::text::{ago, plural};
 
@@ -72,7 +73,6 @@ pub struct UndoArgs {
     #[command(flatten)]
     connection: GivenConnection,
 
-    // This must follow `connection`, because parsing it removes its options from clap's matches.
     #[command(flatten)]
     place: Place,
 }
@@ -157,7 +157,8 @@ fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
             past_state.znodes.extend(members.past(parent, Moment::Zxid(past_state.zxid), Some(0))?.znodes);
         }
     }
-    check_all_restored(&target.reset_to((&past_state).into(), &current_state)?)
+    let finish = commands.reset(shell.options.client_path(&target.path), past_state.zxid);
+    check_all_restored(&target.reset_to((&past_state).into(), &current_state, &finish)?)
 }
 
 /// What the user wants to undo: a set of changes, or everything in the subtree after a zxid.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use ringkeeper_history::answers::{Accident, Reversals, Selection};
 use ringkeeper_history::moment::{Moment, utc};
-use ringkeeper_history::undo::{Difference, Fate, Force, Node, Plan, Reversal, reverse, upwards};
+use ringkeeper_history::undo::{Difference, Fate, Force, Node, Plan, Reversal, Step, reverse, upwards};
 use ringkeeper_wire::base::Zxid;
 
 use super::apply::{self, Conflicts};
@@ -18,6 +18,7 @@ use super::restore::{CurrentSubtree, Target, check_all_restored};
 use super::source::{READING, print_caveats, unchanged};
 use crate::error::{CommandError, Outcome};
 use crate::operate::with_progress;
+use crate::shell::batch;
 use crate::shell::failure::Kind;
 use crate::shell::output::note;
 use crate::shell::paths::within;
@@ -119,22 +120,23 @@ impl<'a> Undo<'a> {
         if !shell.flags.yes && !plan.differences.iter().all(|it| matches!(it, Difference::Create(_))) {
             plan = self.plan()?.0;
         }
-        let retry_command = self.commands.undo(self.selection, shell.options.client_path(&self.target.path));
-        let done =
-            self.write(plan, &mut reported).inspect_err(|_| note(&format!("To repeat this undo: {retry_command}")))?;
+        let mut steps = apply::steps(&self.target.client, &plan)?;
+        apply::check(&self.target.client, &plan, &mut steps)?;
+        let finish = self.commands.undo(self.selection, shell.options.client_path(&self.target.path));
+        let done = batch::finishing(&finish, || self.write(plan, steps, &mut reported))?;
         note(&format!("Done: {}.", done.summary()));
         Ok(done)
     }
 
     /// Executes the plan. Znodes that another client changes meanwhile are skipped, and planned again in the next
     /// round. In the last round such a conflict is an error. Returns what was written, and what was left out.
-    fn write(&mut self, mut plan: Plan, reported: &mut BTreeSet<String>) -> Outcome<Plan> {
+    fn write(&mut self, mut plan: Plan, mut steps: Vec<Step>, reported: &mut BTreeSet<String>) -> Outcome<Plan> {
         let mut done = Plan::default();
         for round in 1..=ATTEMPTS_MAX {
             self.print_overwrite_hints(&plan, reported);
             let (client, conflicts) =
                 (&self.target.client, if round < ATTEMPTS_MAX { Conflicts::Skip } else { Conflicts::Stop });
-            let skipped = apply::write(client, &plan, apply::steps(client, &plan)?, conflicts)?;
+            let skipped = apply::write(client, &plan, steps, conflicts)?;
             done.differences.extend(plan.differences.drain(..).filter(|it| !skipped.contains(it.path())));
             done.left_out.append(&mut plan.left_out);
             if skipped.is_empty() {
@@ -149,6 +151,7 @@ impl<'a> Undo<'a> {
                 *it = it.znode.clone().into();
             }
             plan = self.plan()?.0;
+            steps = apply::steps(&self.target.client, &plan)?;
             let is_new = |(path, _): &(&String, _)| !done.left_out.contains_key(*path);
             preview::print_skipped(self.target.shell, plan.left_out.iter().filter(is_new));
         }

@@ -1,36 +1,69 @@
-//! The shell command `acl`, and the text form of an ACL entry: `SCHEME:ID:PERMS`.
+//! The shell command `acl`, and ACL entries as arguments.
+
+use std::ffi::OsStr;
 
 use clap::Args;
-use ringkeeper_client::{Client, pipelined_small};
-use ringkeeper_history::undo::Rights;
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use ringkeeper_client::Client;
+use ringkeeper_history::undo::{Rights, Step};
 use ringkeeper_state::tree::acl::{permits, redact};
+use ringkeeper_state::tree::acl_input::{self, is_incomplete};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::{Acl, Id, Perms};
 
 use super::context::Shell;
-use super::output::{Cell, start_progress};
-use super::signals;
+use super::failure::Kind;
+use super::output::{Cell, note};
 use super::text::plural;
 use super::walk::{Visit, Walk, WalkOptions};
+use super::{batch, exposure, preflight};
 use crate::error::{Explain, Outcome};
+
+/// Parses an entry that is to be written. Unlike clap's own errors, its errors do not quote the argument, which may
+/// contain a password.
+#[derive(Clone)]
+pub(super) struct Entry;
+
+impl TypedValueParser for Entry {
+    type Value = Acl;
+
+    fn parse_ref(&self, _: &clap::Command, _: Option<&clap::Arg>, value: &OsStr) -> Result<Acl, clap::Error> {
+        let entry = value.to_str().ok_or("it is not UTF-8").and_then(acl_input::parse);
+        let entry = entry.and_then(|entry| acl_input::check(&entry).map(|()| entry));
+        entry.map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, format!("invalid ACL entry: {why}\n")))
+    }
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct AclArgs {
     #[arg(default_value = ".")]
     pub path: String,
     /// The new ACL. PERMS are letters from cdrwa: create, delete, read, write, admin
-    #[arg(value_parser = parse, value_name = "SCHEME:ID:PERMS")]
+    #[arg(value_parser = Entry, value_name = "SCHEME:ID:PERMS")]
     pub entries: Vec<Acl>,
     /// Include all descendants
     #[arg(short, long)]
     recursive: bool,
+    /// Finish an interrupted change: pass over the znodes that have the new ACL, or that you may no longer read
+    #[arg(long, requires_all = ["recursive", "entries"])]
+    resume: bool,
 }
 
 pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
     let (path, client) = (shell.path(&args.path)?, shell.client()?);
     let visits: Vec<Visit> = if args.recursive {
-        Walk::new(&client, &path, WalkOptions { acl: true, skips_system: true, ..WalkOptions::default() })
-            .collect::<Outcome<_>>()?
+        let mut walk =
+            Walk::new(&client, &path, WalkOptions { acl: true, skips_system: true, ..WalkOptions::default() });
+        let is_locked = |visit: &Outcome<Visit>| args.resume && visit.as_ref().is_err_and(|it| it.is(Kind::Denied));
+        let visits = walk.by_ref().filter(|visit| !is_locked(visit)).collect::<Outcome<_>>()?;
+        if let Some(first) = walk.denied.first() {
+            note(&format!(
+                "Left out: {} that you may not read, such as {first}.",
+                plural(walk.denied.len(), "subtree")
+            ));
+        }
+        visits
     } else {
         let (acl, stat) = client.acl(&path).wait().about(&path)?;
         vec![Visit { path: path.clone(), acl, stat, ..Visit::default() }]
@@ -42,39 +75,55 @@ pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
         let rows: Vec<_> = visits.iter().flat_map(|visit| visit.acl.iter().map(|acl| row(&visit.path, acl))).collect();
         return shell.out().table(&["path", "scheme", "id", "perms"], &rows);
     }
-    if !shell.may_write(visits.iter().map(|visit| ("set-acl", visit.path.as_str())))? {
+    change(shell, &client, &path, args, visits)
+}
+
+fn change(shell: &Shell, client: &Client, path: &str, args: &AclArgs, mut visits: Vec<Visit>) -> Outcome {
+    if args.resume {
+        let wanted = exposure::Wanted::new(client, &args.entries)?;
+        // Whoever sees the hashes may change the ACL again, and thereby gets the exact one.
+        visits.retain(|visit| !(wanted.is(&visit.acl) && (visit.acl == args.entries || is_incomplete(&visit.acl))));
+    }
+    let Some(old) = visits.first().map(|visit| list(&visit.acl)) else { return Ok(()) };
+    // Children come first. The new ACL may shut this user out, who must still reach the rest after an interruption.
+    let step = |Visit { path, stat, .. }| Step::SetAcl {
+        path,
+        acl: args.entries.clone(),
+        version: stat.aversion,
+        ends_loan: false,
+    };
+    let mut steps = Vec::from_iter(visits.into_iter().rev().map(step));
+    if !shell.may_write(steps.iter().rev().map(batch::describe))? {
         return Ok(());
     }
-    shell.confirm(|| {
-        let has_admin = args.entries.iter().any(|acl| acl.perms & Perms::ADMIN != 0);
-        let warning = if has_admin { "" } else { "\nNo entry has `a`: only the super user could change it again." };
-        let (count, old, new) = (plural(visits.len(), "znode"), list(&visits[0].acl), list(&args.entries));
-        format!("This replaces the ACL of {count} at {path}:\n- {old}\n+ {new}{warning}")
-    })?;
-    set_all(&client, visits.iter().map(|visit| (visit.path.clone(), args.entries.as_slice(), visit.stat.aversion)))
-}
-
-/// Sets ACLs one by one, because a multi cannot contain a setACL. Each change has a path, an ACL and the expected
-/// version.
-pub(crate) fn set_all<'a>(client: &Client, changes: impl Iterator<Item = (String, &'a [Acl], i32)>) -> Outcome {
-    let mut progress = start_progress();
-    for (done, (set, path)) in
-        pipelined_small(changes.map(|(path, acl, version)| (client.set_acl(&path, acl, version), path))).enumerate()
-    {
-        set.found().about(path)?;
-        signals::check()?;
-        progress.report_if_due(|| format!("{done} ACLs are changed"));
+    preflight::check(client, &[], &steps)?;
+    shell.confirm(|| describe_change(&format!("{} at {path}", plural(steps.len(), "znode")), &old, &args.entries))?;
+    if !args.recursive {
+        return batch::apply(client, &mut steps);
     }
-    Ok(())
+    let entries = args.entries.iter().map(Acl::to_string);
+    let finish = shell.command(["acl", "-r", "--resume", path].map(String::from).into_iter().chain(entries));
+    batch::finishing(&finish, || batch::apply(client, &mut steps))
 }
 
-/// Calls `plan` with the rights of the client's session.
-///
-/// `whoAmI` returns digest users without their password hashes. So hashes are replaced with `x` on both sides, and only
-/// the names are compared. If the password is in fact another one, the server refuses a write later.
-pub(crate) fn with_rights<T>(client: &Client, plan: impl FnOnce(&Rights<'_>) -> T) -> Outcome<T> {
+/// The text that the user confirms.
+pub(super) fn describe_change(subject: &str, old: &str, new: &[Acl]) -> String {
+    let has_admin = new.iter().any(|acl| acl.perms & Perms::ADMIN != 0);
+    let warning = if has_admin { "" } else { "\nNo entry has `a`: only the super user could change it again." };
+    format!("This replaces the ACL of {subject}:\n- {old}\n+ {}{warning}", list(new))
+}
+
+/// The identities of the session. `whoAmI` returns digest users without their password hashes, so those are `x`, as in
+/// an ACL that hides them.
+pub(super) fn identities(client: &Client) -> Outcome<Vec<Id>> {
     let redacted = |id: Id| if id.scheme == "digest" { Id::new("digest", &format!("{}:x", id.id)) } else { id };
-    let ids: Vec<Id> = client.who_am_i().wait()?.into_iter().map(redacted).collect();
+    Ok(client.who_am_i().wait()?.into_iter().map(redacted).collect())
+}
+
+/// Calls `plan` with the rights of the client's session. Digest users are compared by their names. If the password is
+/// in fact another one, the server refuses a write later.
+pub(crate) fn with_rights<T>(client: &Client, plan: impl FnOnce(&Rights<'_>) -> T) -> Outcome<T> {
+    let ids = identities(client)?;
     let rules = AuthRules { x509_enabled: true, sasl_enabled: true, ..AuthRules::default() };
     let may = |list: &[Acl], permission| permits(&redact(list), &ids, permission, &rules);
     Ok(plan(&Rights { ids: &ids, may: &may }))
@@ -82,20 +131,4 @@ pub(crate) fn with_rights<T>(client: &Client, plan: impl FnOnce(&Rights<'_>) -> 
 
 pub(crate) fn list(entries: &[Acl]) -> String {
     entries.iter().map(Acl::to_string).collect::<Vec<_>>().join(" ")
-}
-
-/// The scheme, the id and the letters. Only the id may contain colons.
-pub(crate) fn parts(entry: &str) -> Option<(&str, &str, &str)> {
-    let (scheme, rest) = entry.split_once(':')?;
-    rest.rsplit_once(':').map(|(id, letters)| (scheme, id, letters))
-}
-
-pub(crate) fn parse(entry: &str) -> Result<Acl, &'static str> {
-    let (scheme, id, letters) = parts(entry).ok_or("write SCHEME:ID:PERMS, such as world:anyone:r")?;
-    // zkCli.sh separates entries with commas, but this shell does not. Only an X.509 name may contain commas.
-    if id.contains(',') && scheme != "x509" {
-        return Err("write each entry as an argument of its own");
-    }
-    let perms = letters.chars().try_fold(0, |all, letter| Some(all | Perms::of_letter(letter)?));
-    Ok(Acl { perms: perms.ok_or("the permissions are letters of cdrwa")?, id: Id::new(scheme, id) })
 }

@@ -3,15 +3,18 @@
 use clap::{Args, Subcommand};
 use ringkeeper_remote::ConnectArgs;
 
+use super::given::GivenConnection;
 use super::output::Format;
 use super::past::When;
-use super::{acl, browse, copy, grep, lock, quota, show, top, watch, write};
+use super::{acl, browse, copy, grep, lock, quota, remove, show, top, watch, write};
 use crate::error::Form;
 
 #[derive(Debug, Args)]
 pub struct ShellArgs {
     #[command(subcommand)]
-    pub(super) command: Option<Command>,
+    pub(super) command: Option<Invocation>,
+    #[command(flatten)]
+    pub(super) given: GivenConnection,
     #[command(flatten)]
     pub(super) flags: CommonFlags,
     /// A ringkeeper server's admin address, for --at, who, owner, watchers and top [default: found from --server,
@@ -23,6 +26,21 @@ pub struct ShellArgs {
     pub(super) read_only: bool,
     #[command(flatten)]
     pub(super) connect: ConnectArgs,
+}
+
+impl ShellArgs {
+    /// The command that `shell help` names, if this is a request for help. The caller must answer that itself.
+    pub fn help_topic(&self) -> Option<&[String]> {
+        if let Some(Invocation::Help { command }) = &self.command { Some(command) } else { None }
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Invocation {
+    #[command(flatten)]
+    Command(Box<Command>),
+    /// Describe a command
+    Help { command: Vec<String> },
 }
 
 #[derive(Clone, Copy, Debug, Args)]
@@ -98,7 +116,7 @@ pub(crate) enum Command {
     Edit { path: String },
     /// Delete znodes
     #[command(visible_alias = "delete")]
-    Rm(write::Rm),
+    Rm(remove::Rm),
     /// Print or change a znode's ACL
     #[command(after_help = "Example: acl -r /app auth::cdrwa world:anyone:r")]
     Acl(acl::AclArgs),
@@ -122,7 +140,7 @@ pub(crate) enum Command {
         ends: copy::CopyArgs,
     },
     /// Move a subtree
-    Mv { source: String, target: String },
+    Mv(copy::Move),
     /// Compare two subtrees, or a subtree with an earlier version
     #[command(after_help = "Examples: diff /app zk://staging:2181/app\n          diff /app --at '2h ago'")]
     Diff(copy::Diff),
@@ -160,6 +178,22 @@ pub(crate) enum Command {
     Top(top::Top),
     /// Send a four-letter word, such as srvr or mntr
     Word { word: String },
+}
+
+impl Command {
+    /// Whether the command's purpose is to change znodes.
+    pub(super) fn writes(&self) -> bool {
+        use Command::*;
+        match self {
+            Acl(args) => !args.entries.is_empty(),
+            Quota(command) => !matches!(command, quota::Quota::List { .. }),
+            Create(_) | Set(_) | Put(_) | Touch(_) | Edit { .. } | Rm(_) | Txn { .. } | Cp { .. } | Mv(_) | Sync(_) => {
+                true
+            }
+            Ls(_) | Tree(_) | Find(_) | Grep(_) | Du(_) | Cat(_) | Stat { .. } | Diff(_) | Watch(_) | Tail(_) => false,
+            Lock(_) | Elect(_) | Who { .. } | Owner { .. } | Watchers { .. } | Whoami | Top(_) | Word { .. } => false,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -6,9 +6,11 @@ use std::io::{self, IsTerminal};
 use std::rc::Rc;
 
 use ringkeeper_client::{Client, Options, State};
+use ringkeeper_history::undo::quoted;
 
 use super::args::{CommonFlags, ShellArgs};
 use super::failure::Kind;
+use super::given::GivenConnection;
 use super::output::{Cell, Output, note};
 use super::paths;
 use crate::error::Outcome;
@@ -16,6 +18,7 @@ use crate::error::Outcome;
 pub(crate) struct Shell {
     pub options: Options,
     pub admin: Option<String>,
+    pub given: GivenConnection,
     pub flags: CommonFlags,
     pub cwd: String,
     pub previous_cwd: String,
@@ -33,13 +36,15 @@ impl Shell {
             return Err(Kind::Usage.because("-s names the servers here; `stat PATH` prints what zkCli.sh's -s does"));
         }
         let options = args.connect.options().map_err(|why| Kind::Usage.because(why))?;
-        Ok(Shell::with(Options { accepts_read_only: args.read_only, ..options }, args.admin.clone(), args.flags))
+        let options = Options { accepts_read_only: args.read_only, ..options };
+        Ok(Shell { given: args.given.clone(), ..Shell::with(options, args.admin.clone(), args.flags) })
     }
 
     pub(crate) fn with(options: Options, admin: Option<String>, flags: CommonFlags) -> Shell {
         Shell {
             options,
             admin,
+            given: GivenConnection::default(),
             flags,
             cwd: "/".to_owned(),
             previous_cwd: "/".to_owned(),
@@ -68,6 +73,13 @@ impl Shell {
 
     pub(crate) fn out(&self) -> Output {
         Output::new(self.flags.format()).fails_on_closed_pipe(!self.is_script)
+    }
+
+    /// A command of the shell, as the user can run it from where this one was typed.
+    pub(crate) fn command(&self, words: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+        let words = words.into_iter().map(|word| quoted(word.as_ref()));
+        let line = Vec::from_iter(words.chain(self.flags.yes.then(|| "--yes".to_owned()))).join(" ");
+        if self.is_interactive { line } else { format!("ringkeeper shell {line}{}", self.given) }
     }
 
     /// Every write must be checked here first. Fails under `--read-only`, and returns false in a dry run.

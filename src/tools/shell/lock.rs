@@ -195,7 +195,7 @@ impl<'a> Contender<'a> {
     fn create_parent(&self) -> Outcome {
         // If the chroot itself is missing, retries cannot help.
         self.client.stat("/", false).wait().about("/")?;
-        batch::make_parents(&self.client, &paths::join(self.parent, "child"), &ringkeeper_wire::base::OPEN_ACL)
+        batch::create_parents(&self.client, &batch::missing_parents(&self.client, &paths::join(self.parent, "child")))
     }
 
     /// Creates this contender's znode behind those of `queue`, and its alias in the same transaction.

@@ -5,7 +5,7 @@
 //! ```text
 //!   args.rs      the commands and their options     browse.rs    ls, tree, du, find, grep
 //!   context.rs   what all commands share            show.rs      cat, stat
-//!   failure.rs   exit codes                         write.rs     create, set, touch, rm
+//!   failure.rs   exit codes                         write.rs     create, set, put, touch
 //!   output.rs    tables, plain text, JSON           edit.rs, acl.rs, txn.rs   edit, acl, txn
 //!   text.rs      sizes, times, escaping              copy/        cp, mv, diff, sync
 //!   paths.rs     relative paths                     watch.rs     watch, tail
@@ -16,14 +16,15 @@
 //!   past.rs      --at: znodes from the history      zkcli_hints.rs  hints for zkCli.sh's commands
 //!   java_login.rs  a SASL login from a JAAS file    path_rates.rs  the load of each path, for top
 //!   job/         the program of lock and elect      lock_names.rs  their znodes' names
-//!   exposure.rs  whether a new znode would be too open
+//!   exposure.rs  who may read a new znode           preflight.rs  refusals that can be foreseen
+//!   given.rs     the options for a printed command  remove.rs    rm
 //!
 //!   zkcli/, zkserver.rs, zkcleanup.rs, installation.rs   Apache's scripts
 //! ```
 
 pub(crate) mod acl;
 pub(crate) mod args;
-mod batch;
+pub(crate) mod batch;
 mod browse;
 mod child;
 mod complete;
@@ -32,6 +33,7 @@ mod copy;
 mod edit;
 mod exposure;
 pub(crate) mod failure;
+pub(crate) mod given;
 mod grep;
 mod installation;
 mod java_login;
@@ -43,8 +45,10 @@ mod past;
 mod path_rates;
 pub(crate) mod paths;
 mod pattern;
+pub(crate) mod preflight;
 mod prompt;
 mod quota;
+mod remove;
 mod server_info;
 pub(crate) mod show;
 pub(crate) mod signals;
@@ -64,8 +68,8 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use args::Command;
 pub use args::ShellArgs;
+use args::{Command, Invocation};
 use context::Shell;
 use installation::Installation;
 
@@ -78,7 +82,8 @@ pub use zkcli_hints::with_zkcli_hint;
 pub fn run(args: ShellArgs) -> ExitCode {
     let mut form = args.flags.error_form();
     let outcome = Shell::new(&args).and_then(|mut shell| match args.command {
-        Some(command) => execute(&shell, command),
+        Some(Invocation::Command(command)) => execute(&shell, *command),
+        Some(Invocation::Help { .. }) => unreachable!("the caller shows the help"),
         None if io::stdin().is_terminal() => prompt::run_interactive(&mut shell),
         // The line that has failed may have flags of its own.
         None => prompt::read_script(&mut shell).inspect_err(|_| form = shell.flags.error_form()),
@@ -117,12 +122,12 @@ fn execute(shell: &Shell, command: Command) -> Outcome {
         Command::Put(args) => write::put(shell, &args),
         Command::Touch(args) => write::touch(shell, &args),
         Command::Edit { path } => edit::edit(shell, &path),
-        Command::Rm(args) => write::rm(shell, &args),
+        Command::Rm(args) => remove::rm(shell, &args),
         Command::Acl(args) => acl::acl(shell, &args),
         Command::Quota(command) => quota::quota(shell, &command),
         Command::Txn { operations } => txn::txn(shell, operations),
         Command::Cp { recursive, ends } => copy::cp(shell, &ends, recursive),
-        Command::Mv { source, target } => copy::mv(shell, &source, &target),
+        Command::Mv(args) => copy::mv(shell, &args),
         Command::Diff(args) => copy::diff(shell, &args),
         Command::Sync(ends) => copy::sync(shell, &ends),
         Command::Watch(args) => watch::watch(shell, &args),

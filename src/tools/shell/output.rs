@@ -310,11 +310,6 @@ pub(crate) fn start_progress() -> Progress {
     Progress::new(note)
 }
 
-/// Reports the end of a series of changes, if progress was reported.
-pub(crate) fn finish_progress(progress: Progress, changes: usize) {
-    progress.finish(&format!("Done: all {changes} changes are made"));
-}
-
 /// A bar on standard error for a long job of a known size: redrawn on a terminal, and otherwise a line now and then.
 pub(crate) struct Bar {
     lines: Progress,

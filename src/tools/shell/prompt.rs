@@ -104,8 +104,9 @@ fn perform(shell: &mut Shell, line: Option<PromptLine>, shell_flags: CommonFlags
         }
         PromptCommand::Pwd => shell.out().row(&["path"], &[Cell::text(&shell.cwd)])?,
         PromptCommand::Connect { servers } => {
-            let Options { servers, chroot, .. } = Options::new(&servers).map_err(|why| Kind::Usage.because(why))?;
-            replace_session(shell, Options { servers, chroot, ..shell.options.clone() })?;
+            let new = Options::new(&servers).map_err(|why| Kind::Usage.because(why))?;
+            replace_session(shell, Options { servers: new.servers, chroot: new.chroot, ..shell.options.clone() })?;
+            shell.given.set_servers(&servers);
             (shell.cwd, shell.admin) = ("/".to_owned(), None);
         }
         PromptCommand::Login { user, sasl } => {
@@ -169,18 +170,6 @@ impl BufRead for SharedInput {
 /// commands in a row that write nothing.
 const UNREAD_RESULTS_MAX: usize = 100;
 
-fn changes_znodes(line: &PromptLine) -> bool {
-    use Command::{Acl, Cp, Create, Edit, Mv, Rm, Set, Sync, Touch, Txn};
-    let PromptCommand::Command(command) = &line.action else { return false };
-    if let Acl(args) = &**command {
-        return !args.entries.is_empty();
-    }
-    matches!(
-        **command,
-        Create(_) | Set(_) | Touch(_) | Edit { .. } | Rm(_) | Txn { .. } | Cp { .. } | Mv { .. } | Sync(_)
-    )
-}
-
 /// Stops at the first command that fails.
 pub(super) fn read_script(shell: &mut Shell) -> Outcome {
     shell.is_script = true;
@@ -192,7 +181,7 @@ pub(super) fn read_script(shell: &mut Shell) -> Outcome {
         let line = parse(&text?, shell_flags.error_form()).about(&location)?;
         // A script in a regular file is finite, so it needs no limit.
         if let Some(line) = line.as_ref().filter(|_| !is_file && has_lost_reader()) {
-            unread = if changes_znodes(line) { 0 } else { unread + 1 };
+            unread = if matches!(&line.action, PromptCommand::Command(it) if it.writes()) { 0 } else { unread + 1 };
         }
         if unread > UNREAD_RESULTS_MAX {
             note(&format!("The script stops at {location}, because nobody reads its output."));

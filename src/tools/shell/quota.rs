@@ -7,15 +7,18 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use clap::Subcommand;
-use ringkeeper_client::{ANY_VERSION, Change, Client, NewNode, pipelined};
+use ringkeeper_client::{ANY_VERSION, Client, field, pipelined};
+use ringkeeper_history::undo::Step;
 use ringkeeper_wire::base::OPEN_ACL;
 use ringkeeper_wire::base::path::{self, QUOTA};
+use ringkeeper_wire::phrases::QUOTAS_ENFORCED;
 
 use super::context::Shell;
 use super::failure::Kind;
 use super::output::{Cell, note};
+use super::server_info::ServerInfo;
 use super::walk::{Walk, WalkOptions};
-use super::{batch, paths, text};
+use super::{batch, paths, text, top};
 use crate::error::{Explain, Outcome};
 
 pub(super) const LIMITS: &str = "/zookeeper_limits";
@@ -124,12 +127,34 @@ fn figures(value: &[u8]) -> Option<Figures> {
     Figures::parse(std::str::from_utf8(value).ok()?).ok()
 }
 
-fn list(shell: &Shell, path: &str) -> Outcome {
-    let (client, mut rows) = (shell.client()?, Vec::new());
+/// The path, the limits and the usage of each quota around `path`. Malformed figures are `None`.
+fn read_around(client: &Client, path: &str) -> Outcome<Vec<(String, Option<Figures>, Option<Figures>)>> {
+    let mut quotas = Vec::new();
     let read = |path: String| ([LIMITS, USAGE].map(|leaf| client.get(&format!("{QUOTA}{path}{leaf}"), false)), path);
-    for ([limits, usage], path) in pipelined(limited_around(&client, path)?.into_iter().map(read)) {
+    for ([limits, usage], path) in pipelined(limited_around(client, path)?.into_iter().map(read)) {
         let Some(limits) = limits.found().about(&path)? else { continue };
-        let (limits, usage) = (figures(limits.bytes()), usage.found().about(&path)?.and_then(|it| figures(it.bytes())));
+        let usage = usage.found().about(&path)?.and_then(|it| figures(it.bytes()));
+        quotas.push((path, figures(limits.bytes()), usage));
+    }
+    Ok(quotas)
+}
+
+/// The path of each quota, and how many znodes and bytes its hard limits still allow.
+pub(super) fn room(client: &Client) -> Outcome<Vec<(String, [i64; 2])>> {
+    let room = |(path, limits, usage): (String, Option<Figures>, Option<Figures>)| {
+        let (limits, usage) = (limits?, usage?);
+        let left = |[used, hard]: [&str; 2]| match limits.get(hard) {
+            ..0 => i64::MAX,
+            limit => limit.saturating_sub(usage.get(used)),
+        };
+        Some((path, KEYS.map(left)))
+    };
+    Ok(read_around(client, "/")?.into_iter().filter_map(room).collect())
+}
+
+fn list(shell: &Shell, path: &str) -> Outcome {
+    let mut rows = Vec::new();
+    for (path, limits, usage) in read_around(&*shell.client()?, path)? {
         if limits.is_none() {
             note(&format!("The quota of {path} is malformed; `quota set` replaces it."));
         }
@@ -164,23 +189,46 @@ fn set(shell: &Shell, path: &str, wanted: [Option<i64>; 2], is_soft: bool) -> Ou
     for ([soft, hard], limit) in KEYS.into_iter().zip(wanted) {
         limit.into_iter().for_each(|limit| limits.set(if is_soft { soft } else { hard }, limit));
     }
+    let is_sure = is_soft || check_enforced(shell)?;
     if !shell.may_write([("set-quota", path)])? {
         return Ok(());
     }
     let data = limits.to_string().into_bytes();
-    let mut changes = vec![match old {
-        Some(old) => Change::Set { path: limits_path.clone(), data: Some(data), version: old.stat.version },
-        None => Change::Create(NewNode::new(&limits_path, &data)),
+    let mut steps = vec![match old {
+        Some(old) => Step::Set { path: limits_path.clone(), value: Some(data.into()), version: old.stat.version },
+        None => batch::creation(limits_path.clone(), Some(data), OPEN_ACL.to_vec()),
     }];
     if client.stat(&usage_path, false).found().about(&usage_path)?.is_none() {
-        changes.push(Change::Create(NewNode::new(&usage_path, NO_USAGE.as_bytes())));
+        steps.push(batch::creation(usage_path, Some(NO_USAGE.into()), OPEN_ACL.to_vec()));
     }
-    batch::make_parents(&client, &limits_path, &OPEN_ACL)?;
-    batch::apply(&client, &changes)?;
-    if !is_soft {
+    batch::create_parents(&client, &batch::missing_parents(&client, &limits_path))?;
+    batch::apply(&client, &mut steps)?;
+    if !is_sure {
         note("A server refuses writes beyond this limit only if it has enforceQuota=true.");
     }
     list(shell, path)
+}
+
+/// Fails if a server is known not to enforce hard limits. The leader enforces them, and any voter may become the
+/// leader. Returns whether all voters are known to enforce them.
+fn check_enforced(shell: &Shell) -> Outcome<bool> {
+    let mut is_sure = true;
+    for (server, answer) in ServerInfo::find(shell).ask_all("srvr") {
+        let answer = answer.unwrap_or_default();
+        if answer.lines().any(|line| line == QUOTAS_ENFORCED) || field(&answer, "Mode") == Some("observer") {
+            continue;
+        }
+        // Apache does not tell, and neither does 0.8. Delete the second condition after 0.9.
+        let product = top::product(&answer);
+        if product.starts_with("ringkeeper") && !product.starts_with("ringkeeper 0.8.") {
+            let why = format!("{server} would not enforce a hard limit, so nothing was changed");
+            return Err(Kind::Other
+                .because(why)
+                .hint("set enforceQuota=true on every server and send SIGHUP, or add --soft"));
+        }
+        is_sure = false;
+    }
+    Ok(is_sure)
 }
 
 fn remove(shell: &Shell, path: &str) -> Outcome {
@@ -189,8 +237,9 @@ fn remove(shell: &Shell, path: &str) -> Outcome {
         return Err(Kind::NoNode.because(format!("{path} has no quota; `quota list` shows the quotas")));
     }
     if shell.may_write([("remove-quota", path)])? {
-        let leaves = [LIMITS, USAGE].map(|leaf| Change::Delete { path: format!("{top}{leaf}"), version: ANY_VERSION });
-        batch::apply(&client, &leaves)?;
+        let mut leaves =
+            [LIMITS, USAGE].map(|leaf| Step::Delete { path: format!("{top}{leaf}"), version: ANY_VERSION });
+        batch::apply(&client, &mut leaves)?;
         // The first parent that another quota needs refuses its deletion.
         let mut parents = std::iter::successors(Some(&*top), |it| path::parent(it)).take_while(|it| *it != QUOTA);
         _ = parents.try_for_each(|parent| client.delete(parent, ANY_VERSION).wait());

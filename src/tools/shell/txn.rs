@@ -1,14 +1,16 @@
 //! `txn`: several changes as one transaction.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
 use clap::Parser;
 use ringkeeper_client::{ANY_VERSION, Change, Done, Refusal};
 
 use super::context::Shell;
+use super::exposure::{self, Protection};
 use super::failure::Kind;
 use super::output::{Cell, note};
-use super::{batch, prompt, signals, write};
+use super::{prompt, signals, write};
 use crate::error::{Explain, Outcome};
 
 #[derive(Parser)]
@@ -36,22 +38,42 @@ pub(super) fn txn(shell: &Shell, mut lines: Vec<String>) -> Outcome {
         lines = ringkeeper_wire::base::saved::lines(io::stdin().lock()).collect::<Result<_, _>>()?;
         signals::check()?;
     }
-    let changes: Vec<Change> =
+    let mut changes: Vec<Change> =
         lines.iter().filter_map(|line| parse(shell, line).transpose()).collect::<Outcome<_>>()?;
-    if changes.is_empty() || !shell.may_write(changes.iter().map(batch::describe))? {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let deleted = changes.iter().filter(|it| matches!(it, Change::Delete { .. })).map(|it| it.path().to_owned());
+    let deleted = BTreeSet::from_iter(deleted);
+    let created = changes.iter_mut().filter_map(|change| match change {
+        Change::Create(node) => Some((&*node.path, &mut node.acl)),
+        _ => None,
+    });
+    exposure::admit(&*shell.client()?, Protection::Reading, created, &deleted)?;
+    if !shell.may_write(changes.iter().map(describe))? {
         return Ok(());
     }
     let results = shell.client()?.multi(&changes).wait()?.or_else(|Refusal { index, error }| {
-        let (verb, path) = changes.get(index).map(batch::describe).unwrap_or_default();
+        let (verb, path) = changes.get(index).map(describe).unwrap_or_default();
         Err(error)
             .about(format!("operation {}, {verb} {path}", index + 1))
             .map_err(|failure| failure.hint("nothing was changed"))
     })?;
     let row = |(change, done): (&Change, &Done)| {
-        let (verb, path) = batch::describe(change);
+        let (verb, path) = describe(change);
         vec![Cell::text(verb), Cell::text(if let Done::Created(path) = done { path } else { path })]
     };
     shell.out().table(&["operation", "path"], &changes.iter().zip(&results).map(row).collect::<Vec<_>>())
+}
+
+fn describe(change: &Change) -> (&str, &str) {
+    let verb = match change {
+        Change::Create(_) => "create",
+        Change::Set { .. } => "set",
+        Change::Delete { .. } => "delete",
+        Change::Check { .. } => "check",
+    };
+    (verb, change.path())
 }
 
 fn parse(shell: &Shell, line: &str) -> Outcome<Option<Change>> {

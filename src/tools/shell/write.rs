@@ -1,22 +1,20 @@
-//! Commands that change znodes: create, set, put, touch, rm.
+//! Commands that write one znode's value: create, set, put, touch.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueHint};
-use ringkeeper_client::{ANY_VERSION, Change, Client, Error, Lifetime, NewNode};
-use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, Stat, path};
+use ringkeeper_client::{ANY_VERSION, Client, Error, Lifetime, NewNode};
+use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, Stat};
 
 use super::context::Shell;
+use super::exposure::{self, Protection, Wanted};
 use super::failure::Kind;
 use super::output::{Cell, Format};
-use super::server_info::{Scope, ServerInfo};
-use super::text::{self, plural};
-use super::walk::{Walk, WalkOptions};
-use super::{acl, batch, exposure, paths, signals};
-use crate::error::{Explain, Outcome};
+use super::{acl, batch, copy, signals, text};
+use crate::error::{CommandError, Explain, Outcome};
 
 /// Far above any `jute.maxbuffer` in use.
 const VALUE_BYTES_MAX: u64 = 256 << 20;
@@ -56,10 +54,7 @@ pub(crate) struct Create {
     /// Create missing parents, too
     #[arg(short, long)]
     parents: bool,
-    /// With --parents: create open znodes even below a znode that not everyone may read
-    #[arg(long, requires = "parents", conflicts_with = "acl")]
-    no_acl: bool,
-    /// Succeed without a change if the znode already exists
+    /// Succeed without a change if the znode already exists; with --acl, it must have that ACL
     #[arg(long, conflicts_with_all = ["sequential", "ttl"])]
     if_absent: bool,
 }
@@ -81,9 +76,26 @@ pub(crate) struct NodeArgs {
     /// Delete the znode once it has no children and has not changed for this long
     #[arg(long, group = "lifetime", value_parser = text::parse_duration, value_name = "TIME")]
     ttl: Option<Duration>,
-    /// An ACL entry; may be repeated [default: world:anyone:cdrwa]
-    #[arg(long, value_parser = acl::parse, value_name = "SCHEME:ID:PERMS")]
+    #[command(flatten)]
+    access: Access,
+}
+
+/// The user's choice of an ACL.
+#[derive(Debug, Default, Args)]
+struct Access {
+    /// An ACL entry; may be repeated [default: world:anyone:cdrwa, unless not everyone may read the parent]
+    #[arg(long, value_parser = acl::Entry, value_name = "SCHEME:ID:PERMS")]
     acl: Vec<Acl>,
+    /// Create open znodes even below a znode that not everyone may read
+    #[arg(long, conflicts_with = "acl")]
+    no_acl: bool,
+}
+
+impl Access {
+    /// Empty if the user has chosen none.
+    fn for_new_znode(&self) -> Vec<Acl> {
+        if self.no_acl { OPEN_ACL.to_vec() } else { self.acl.clone() }
+    }
 }
 
 impl NodeArgs {
@@ -99,72 +111,77 @@ impl NodeArgs {
             None if self.container => Lifetime::Container,
             None => Lifetime::Persistent,
         };
-        let acl = if self.acl.is_empty() { OPEN_ACL.to_vec() } else { self.acl.clone() };
         let data = Some(self.content.read()?.unwrap_or_default());
-        Ok(NewNode { path, data, acl, lifetime, is_sequential: self.sequential })
+        Ok(NewNode { path, data, acl: self.access.for_new_znode(), lifetime, is_sequential: self.sequential })
     }
 }
 
 pub(super) fn create(shell: &Shell, args: &Create) -> Outcome {
-    let node = args.node.build(shell)?;
-    if shell.may_write([("create", node.path.as_str())])? {
-        if args.parents {
-            create_parents(&*shell.client()?, &node, !args.node.acl.is_empty(), args.no_acl)?;
-        }
-        let path = if args.if_absent { create_if_absent(shell, node) } else { create_node(shell, node) };
-        shell.out().row(&["path"], &[Cell::text(path?)])?;
-    }
-    Ok(())
-}
-
-/// Creates the missing parents of `node`. They are open to all, unless their nearest ancestor restricts reading. The
-/// user must then choose the ACL of `node`, and the parents get the ancestor's. `no_acl` turns this protection off.
-fn create_parents(client: &Client, node: &NewNode, is_acl_chosen: bool, no_acl: bool) -> Outcome {
-    let is_protected = |it: &exposure::Ancestor<'_>| it.acl.as_deref().is_none_or(exposure::restricts_reading);
-    let ancestor = if no_acl { None } else { exposure::nearest_ancestor(client, &node.path)?.filter(is_protected) };
-    let Some(exposure::Ancestor { path: top, acl }) = ancestor else {
-        return batch::make_parents(client, &node.path, &OPEN_ACL);
+    let (node, client) = (args.node.build(shell)?, shell.client()?);
+    let path = node.path.clone();
+    let created = match create_node(shell, "create", node, &args.node.access, args.parents, args.if_absent) {
+        Err(failure) if args.if_absent && failure.is(Kind::Exists) => Some(path),
+        created => created?,
     };
-    let is_new = || node.is_sequential || client.stat(&node.path, false).found() == Ok(None);
-    if !is_acl_chosen && is_new() {
-        let why = format!("{} would be open to all, unlike {top}; create it with --acl, or add --no-acl", node.path);
-        return Err(Kind::Usage.because(why));
+    let Some(path) = created else { return Ok(()) };
+    if args.if_absent && other_acl(&client, &path, &args.node.access.acl)?.is_some() {
+        let why = format!("{path} exists already, with another ACL than --acl names; `acl` changes it");
+        return Err(Kind::Exists.because(why));
     }
-    match (path::parent(&node.path).filter(|parent| *parent != top), acl.filter(|acl| !exposure::is_incomplete(acl))) {
-        (None, _) => Ok(()),
-        (Some(_), Some(acl)) => batch::make_parents(client, &node.path, &acl),
-        (Some(parent), None) => {
-            Err(Kind::Denied.because(format!("the ACL of {top} is hidden, so {parent} cannot get it; create it first")))
-        }
-    }
+    shell.out().row(&["path"], &[Cell::text(path)])
 }
 
-fn create_if_absent(shell: &Shell, node: NewNode) -> Outcome<String> {
-    let (client, path) = (shell.client()?, node.path.clone());
-    // Use ClickHouse Keeper's create-if-not-exists operation if the server has it.
-    if client.abilities().about(&path)?.has_keeper_writes {
-        match client.create_if_absent(node.clone()).wait() {
-            Err(Error::Refused(ErrorCode::NoNode)) => {} // `create_node` knows what to do about the parent.
-            created => {
-                return with_write_context(created, &path, node.data.map_or(0, |data| data.len())).map(|()| path);
-            }
-        }
-    }
-    create_node(shell, node).or_else(|failure| if failure.is(Kind::Exists) { Ok(path) } else { Err(failure) })
-}
-
-fn create_node(shell: &Shell, node: NewNode) -> Outcome<String> {
+/// Creates a znode for `create`, `put` and `touch`, and returns its path. Returns `None` in a dry run.
+fn create_node(
+    shell: &Shell,
+    verb: &str,
+    mut node: NewNode,
+    access: &Access,
+    makes_parents: bool,
+    may_exist: bool,
+) -> Outcome<Option<String>> {
     let (client, path, size) = (shell.client()?, node.path.clone(), node.data.as_ref().map_or(0, Vec::len));
+    let no_parent = || Kind::NoNode.because(format!("{path} has no parent; -p creates it"));
+    let planned = std::iter::once((&*node.path, &mut node.acl));
+    if let Err(failure) = exposure::admit(&client, Protection::Reading, planned, &BTreeSet::new()) {
+        // Advice on the ACL would not help if the create fails anyway.
+        return Err(if !node.is_sequential && client.stat(&path, false).found().is_ok_and(|it| it.is_some()) {
+            CommandError::from(Error::Refused(ErrorCode::NodeExists)).about(&path)
+        } else if !makes_parents && !batch::missing_parents(&client, &path).is_empty() {
+            no_parent()
+        } else {
+            failure
+        });
+    }
+    if !shell.may_write([(verb, path.as_str())])? {
+        return Ok(None);
+    }
+    if makes_parents {
+        let protection = (!access.no_acl).then_some(Protection::Reading);
+        batch::create_parents(&client, &exposure::missing_parents(&client, &path, protection)?)?;
+    }
     let is_container_or_ttl = matches!(node.lifetime, Lifetime::Container | Lifetime::Ttl(_));
-    match client.create(node).wait() {
-        Err(Error::Refused(ErrorCode::NoNode)) => {
-            Err(Kind::NoNode.because(format!("{path} has no parent; -p creates it")))
-        }
+    // ClickHouse Keeper's create-if-not-exists operation, where the server has it, leaves no error in the log.
+    let created = match may_exist && client.abilities().about(&path)?.has_keeper_writes {
+        true => client.create_if_absent(node).wait().map(|()| Some(path.clone())),
+        false => client.create(node).wait().map(Some),
+    };
+    match created {
+        Err(Error::Refused(ErrorCode::NoNode)) => Err(no_parent()),
         // ClickHouse Keeper closes the connection at an operation that it does not know.
         created @ Err(Error::ConnectionLoss) if is_container_or_ttl => with_write_context(created, &path, size)
             .map_err(|failure| failure.hint("the server may lack --ttl and --container")),
         created => with_write_context(created, &path, size),
     }
+}
+
+/// The ACL and the stat of a znode that exists with another ACL than `--acl` names.
+fn other_acl(client: &Client, path: &str, wanted: &[Acl]) -> Outcome<Option<(Vec<Acl>, Stat)>> {
+    if wanted.is_empty() {
+        return Ok(None);
+    }
+    let Some(present) = client.acl(path).found().about(format_args!("the ACL of {path}"))? else { return Ok(None) };
+    Ok((!Wanted::new(client, wanted)?.is(&present.0)).then_some(present))
 }
 
 /// Adds the path to the error of a write. If a large value caused a lost connection, also adds a hint: a server closes
@@ -212,40 +229,38 @@ pub(crate) struct Put {
     /// Create missing parents, too
     #[arg(short, long)]
     parents: bool,
-    /// An ACL entry for a new znode; may be repeated. An existing znode keeps its ACL [default: world:anyone:cdrwa]
-    #[arg(long, value_parser = acl::parse, value_name = "SCHEME:ID:PERMS")]
-    acl: Vec<Acl>,
-    /// Create an open znode even below a znode that not everyone may read
-    #[arg(long, conflicts_with = "acl")]
-    no_acl: bool,
+    #[command(flatten)]
+    access: Access,
 }
 
 pub(super) fn put(shell: &Shell, args: &Put) -> Outcome {
     let data = args.content.read()?.ok_or_else(|| Kind::Usage.because("put needs a value, or --file"))?;
-    let (path, client) = (shell.path(&args.path)?, shell.client()?);
-    if !shell.may_write([("put", path.as_str())])? {
-        return Ok(());
-    }
-    let acl = if args.acl.is_empty() { OPEN_ACL.to_vec() } else { args.acl.clone() };
-    let node = NewNode { acl, ..NewNode::new(&path, &data) };
-    // Another client may create or delete the znode between the two requests.
+    let (path, client, wanted) = (shell.path(&args.path)?, shell.client()?, &args.access.acl);
+    // Another client may create or delete the znode between the requests.
     let version = loop {
-        match client.set(&path, node.data.clone(), ANY_VERSION).found().transpose() {
-            Some(set) => break with_write_context(set, &path, data.len())?.version,
-            None => signals::check()?,
+        signals::check()?;
+        if client.stat(&path, false).found() == Ok(None) {
+            let node = NewNode { acl: args.access.for_new_znode(), ..NewNode::new(&path, &data) };
+            match create_node(shell, "put", node, &args.access, args.parents, false) {
+                Err(failure) if failure.is(Kind::Exists) => continue,
+                created => break created?.map(|_| 0),
+            }
         }
-        // A user who expects to overwrite a protected value must not publish it instead. So the check of `create -p`
-        // applies to every new znode.
-        let has_parent = || path::parent(&path).is_none_or(|parent| client.stat(parent, false).found() != Ok(None));
-        if args.parents || has_parent() {
-            create_parents(&client, &node, !args.acl.is_empty(), args.no_acl)?;
+        let other = other_acl(&client, &path, wanted)?;
+        let verbs = other.iter().map(|_| "set-acl").chain(["put"]);
+        if !shell.may_write(verbs.map(|verb| (verb, &path)))? {
+            break None;
         }
-        match create_node(shell, node.clone()) {
-            Err(failure) if failure.is(Kind::Exists) => {}
-            created => break created.map(|_| 0)?,
+        if let Some((old, stat)) = other {
+            shell.confirm(|| acl::describe_change(&path, &acl::list(&old), wanted))?;
+            copy::replace(&client, &path, (old, stat), (wanted.clone(), data))?;
+            break Some(stat.version.wrapping_add(1));
+        }
+        if let Some(set) = client.set(&path, Some(data.clone()), ANY_VERSION).found().transpose() {
+            break Some(with_write_context(set, &path, data.len())?.version);
         }
     };
-    print_version(shell, path, version)
+    version.map_or(Ok(()), |version| print_version(shell, path, version))
 }
 
 fn print_version(shell: &Shell, path: String, version: i32) -> Outcome {
@@ -262,8 +277,8 @@ pub(crate) struct Touch {
     /// Create missing parents, too
     #[arg(short, long)]
     parents: bool,
-    /// With --parents: create open znodes even below a znode that not everyone may read
-    #[arg(long, requires = "parents")]
+    /// Create open znodes even below a znode that not everyone may read
+    #[arg(long)]
     no_acl: bool,
 }
 
@@ -271,15 +286,13 @@ pub(super) fn touch(shell: &Shell, args: &Touch) -> Outcome {
     for path in &args.paths {
         let (path, client) = (shell.path(path)?, shell.client()?);
         let touched = match client.get(&path, false).found().about(&path)? {
+            None => {
+                let access = Access { no_acl: args.no_acl, ..Access::default() };
+                let node = NewNode { acl: access.for_new_znode(), ..NewNode::new(&path, b"") };
+                create_node(shell, "touch", node, &access, args.parents, false).map(drop)
+            }
             _ if !shell.may_write([("touch", path.as_str())])? => Ok(()),
             Some(node) => client.set(&path, node.data, node.stat.version).wait().about(&path).map(drop),
-            None => {
-                let node = NewNode::new(&path, b"");
-                if args.parents {
-                    create_parents(&client, &node, false, args.no_acl)?;
-                }
-                create_node(shell, node).map(drop)
-            }
         };
         // A concurrent write by another client has triggered the watches too, so it counts as success.
         touched.or_else(
@@ -287,109 +300,4 @@ pub(super) fn touch(shell: &Shell, args: &Touch) -> Outcome {
         )?;
     }
     Ok(())
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Rm {
-    #[arg(required = true, value_name = "PATH")]
-    paths: Vec<String>,
-    /// Include all descendants
-    #[arg(short, long)]
-    recursive: bool,
-    /// Delete in one atomic transaction; the server must support ClickHouse Keeper's write operations
-    #[arg(long, requires = "recursive")]
-    atomic: bool,
-    /// Ignore znodes that do not exist
-    #[arg(short, long)]
-    force: bool,
-    /// Only if the znode has this version
-    #[arg(short = 'v', long, value_name = "VERSION", conflicts_with = "recursive")]
-    if_version: Option<i32>,
-}
-
-pub(super) fn rm(shell: &Shell, args: &Rm) -> Outcome {
-    for path in &args.paths {
-        let path = shell.path(path)?;
-        match if args.recursive { remove_tree(shell, &path, args) } else { remove(shell, &path, args.if_version) } {
-            Err(failure) if failure.is(Kind::NoNode) && args.force => {}
-            Err(failure) if failure.is(Kind::Exists) && !args.atomic => {
-                return Err(failure.hint("rm -r deletes them, too"));
-            }
-            outcome => outcome?,
-        }
-    }
-    Ok(())
-}
-
-fn remove(shell: &Shell, path: &str, version: Option<i32>) -> Outcome {
-    if shell.may_write([("delete", path)])? {
-        shell.client()?.delete(path, version.unwrap_or(ANY_VERSION)).wait().about(path)?;
-    }
-    Ok(())
-}
-
-fn remove_tree(shell: &Shell, root: &str, args: &Rm) -> Outcome {
-    // Refuse the root, and any subtree that contains `/zookeeper/quota`.
-    if root == "/" || paths::within(&shell.options.server_path(root), path::QUOTA).is_some() {
-        return Err(Kind::Usage.because(format!("{root} cannot be deleted; name the znodes below it")));
-    }
-    let (client, mut changes, mut stats) = (shell.client()?, Vec::new(), Vec::new());
-    if args.atomic && !client.abilities().about(root)?.has_keeper_writes {
-        return Err(Kind::Usage
-            .because("--atomic needs an ensemble in which all voters support ClickHouse Keeper's write operations"));
-    }
-    for visit in Walk::new(&client, root, WalkOptions::default()) {
-        let visit = visit?;
-        stats.push(visit.stat);
-        changes.push(Change::Delete { path: visit.path, version: ANY_VERSION });
-    }
-    changes.reverse();
-    if shell.may_write(changes.iter().map(batch::describe))? {
-        shell.confirm(|| describe_deletion(shell, root, &stats))?;
-        if args.atomic { remove_atomically(&client, root, changes.len())? } else { batch::apply(&client, &changes)? }
-    }
-    Ok(())
-}
-
-/// Deletes the subtree in one transaction, unless it has more than the `count` znodes that the user confirmed.
-fn remove_atomically(client: &Client, root: &str, count: usize) -> Outcome {
-    let has_not_grown = || client.descendant_count(root).wait().is_ok_and(|below| (below as usize) < count);
-    let deleted = client.delete_tree(root, count).wait().map_err(|error| match error {
-        // NotEmpty has two causes: the subtree has grown beyond `count`, or it exceeds the server's own limit. If it
-        // has not grown, change the error to MarshallingError, which the match below reports as "too large".
-        Error::Refused(ErrorCode::NotEmpty) if has_not_grown() => Error::Refused(ErrorCode::MarshallingError),
-        error => error,
-    });
-    let why = match deleted {
-        Err(Error::Refused(ErrorCode::NotEmpty)) => "it has grown meanwhile, and nothing is deleted",
-        Err(Error::Refused(ErrorCode::MarshallingError)) => "it is too large for one transaction; nothing was deleted",
-        Err(Error::Refused(ErrorCode::NoAuth)) => {
-            "each access rule and each parent in it must allow deleting, and nothing is deleted"
-        }
-        _ => return deleted.about(root),
-    };
-    deleted.about(root).map_err(|failure| failure.hint(why))
-}
-
-/// Describes the effect of deleting a subtree.
-fn describe_deletion(shell: &Shell, root: &str, stats: &[Stat]) -> String {
-    let size = text::size(stats.iter().map(|stat| i64::from(stat.data_length)).sum());
-    let ephemeral = stats.iter().filter(|stat| stat.ephemeral_owner.0 != 0).count();
-    let mut text = format!(
-        "This deletes {root}: {} with {size}, {ephemeral} of them ephemeral. The servers are {}.",
-        plural(stats.len(), "znode"),
-        crate::operate::comma_separated(&shell.options.servers)
-    );
-    // List watchers only through the admin port. The fallback, `wchp`, would make the servers dump all their watches.
-    let info = Some(ServerInfo::find(shell)).filter(ServerInfo::has_console);
-    let mut hosts = BTreeMap::<String, usize>::new();
-    for watcher in
-        info.and_then(|info| info.watchers(root, Scope::Subtree).ok()).map(|found| found.items).unwrap_or_default()
-    {
-        *hosts.entry(watcher.host).or_default() += 1;
-    }
-    text.extend(
-        hosts.iter().map(|(host, count)| format!("\n  {} on {host} will be notified", plural(*count, "watcher"))),
-    );
-    text
 }

@@ -66,6 +66,7 @@ impl Core {
             service: self.service(),
             server_state: "standalone",
             member: None,
+            enforces_quotas: self.settings.rules.enforce_quota,
             last_zxid: self.zxids.committed,
             last_snapshot: self.storage.snapshots.newest(),
             uptime_ms: now.mono.millis_since(self.telemetry.started),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::{CopyNode, Subtree};
 use super::spool::Spool;
-use super::{CopyArgs, Location, Nodes, with_root};
+use super::{CopyArgs, Location, Nodes, is_path, with_root};
 use crate::error::{Form, Outcome};
 use crate::shell::acl;
 use crate::shell::context::Shell;
@@ -54,10 +54,6 @@ fn persistent<'a>(location: &'a Location, name: &str, options: WalkOptions) -> O
         return Err(Kind::Usage.because(format!("{name} is ephemeral; cat prints its value")));
     }
     Ok(with_root(root, Box::new(nodes.filter(|read| !read.as_ref().is_ok_and(|(_, node)| node.is_ephemeral())))))
-}
-
-fn is_path(end: &str) -> bool {
-    !matches!(end.split_once(':'), Some(("zk" | "dir" | "json", _)))
 }
 
 /// Compares the source's past state with the target. One of the two may not exist, if the znode was created or deleted

@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use ringkeeper_state::tree::acl_input::restricts_reading;
 use ringkeeper_sys::durable::{self, Draft};
 
 use super::files::create_private;
@@ -14,7 +15,6 @@ use super::spool::Spool;
 use super::{Location, Nodes, lines, note_ephemerals, znodes};
 use crate::error::{Explain, Outcome};
 use crate::shell::context::Shell;
-use crate::shell::exposure;
 use crate::shell::output::note;
 use crate::shell::text::unique_name;
 
@@ -31,7 +31,7 @@ pub(super) fn export(shell: &Shell, source: Nodes<'_>, target: &Location, file: 
             continue;
         }
         znodes::check_acl(&path, &node)?;
-        (count, is_restricted) = (count + 1, is_restricted || exposure::restricts_reading(&node.acl));
+        (count, is_restricted) = (count + 1, is_restricted || restricts_reading(&node.acl));
         if shell.flags.dry_run {
             names.push(target.name(&path));
         } else if root.is_none() {

@@ -8,14 +8,15 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use ringkeeper_state::tree::acl_input::restricts_reading;
 use ringkeeper_wire::base::path;
 
 use super::plan::{CopyNode, CopyStep, Plan, Subtree};
 use crate::error::{Explain, Outcome};
 use crate::shell::failure::Kind;
-use crate::shell::output::{finish_progress, note, start_progress};
+use crate::shell::output::Bar;
 use crate::shell::write::read_value;
-use crate::shell::{exposure, paths, signals};
+use crate::shell::{paths, signals};
 
 const VALUE_FILE_NAME: &str = ".znode";
 const RESERVED_NAMES: [&str; 2] = [VALUE_FILE_NAME, ".git"];
@@ -56,7 +57,7 @@ fn children(directory: &Path, parent: &str) -> Outcome<Vec<String>> {
 /// Fails if the source has a znode that not everyone may read. A directory keeps no ACLs, so copying it back would make
 /// that znode open to all.
 pub(super) fn check_acls(tree: &Subtree) -> Outcome {
-    match tree.iter().find(|(_, entry)| !entry.is_ephemeral() && exposure::restricts_reading(&entry.acl)) {
+    match tree.iter().find(|(_, entry)| !entry.is_ephemeral() && restricts_reading(&entry.acl)) {
         Some((path, _)) => Err(Kind::Usage.because(format!(
             "an ACL protects {path} in the source, and a directory keeps no ACLs; copy to json:FILE, or add --no-acl"
         ))),
@@ -64,18 +65,22 @@ pub(super) fn check_acls(tree: &Subtree) -> Outcome {
     }
 }
 
+pub(super) fn check_names(root: &Path, plan: &Plan<'_>) -> Outcome {
+    match plan.iter().find(|(path, _)| !is_storable(root, path)) {
+        Some((path, _)) => Err(Kind::Other.because(format!("a directory cannot hold {path}; copy to json:FILE"))),
+        None => Ok(()),
+    }
+}
+
 pub(super) fn write(root: &Path, plan: &Plan<'_>) -> Outcome {
-    if let Some((path, _)) = plan.iter().find(|(path, _)| !is_storable(root, path)) {
-        return Err(Kind::Other.because(format!("a directory cannot hold {path}; copy to json:FILE")));
-    }
-    let mut progress = start_progress();
+    let mut bar = Bar::start();
     for (done, (path, step)) in plan.iter().enumerate() {
-        let so_far = || format!("{done} of {} changes are made", plan.len());
-        signals::check().inspect_err(|_| note(&so_far()))?;
-        progress.report_if_due(so_far);
-        apply_step(root, path, step).about(file_of(root, path).display()).map_err(|failure| failure.hint(&so_far()))?;
+        let made = signals::check().and_then(|()| apply_step(root, path, step).about(file_of(root, path).display()));
+        made.map_err(|failure| failure.hint(&format!("{done} of {} changes are made", plan.len())))?;
+        if done % 1000 == 999 {
+            bar.show(done + 1, plan.len(), "changes are made");
+        }
     }
-    finish_progress(progress, plan.len());
     Ok(())
 }
 

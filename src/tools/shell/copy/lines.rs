@@ -8,14 +8,15 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringkeeper_state::tree::acl_input;
 use ringkeeper_wire::base::{Acl, path, saved};
 use serde::{Deserialize, Serialize};
 
 use super::plan::{CopyNode, Subtree};
 use crate::error::{Explain, Outcome};
 use crate::shell::failure::Kind;
+use crate::shell::paths;
 use crate::shell::text::as_text;
-use crate::shell::{acl, paths};
 
 const GZIP_START: &[u8] = &[0x1f, 0x8b];
 
@@ -126,8 +127,12 @@ fn parse(mut source: impl BufRead) -> Outcome<Subtree> {
         };
         line.check(&tree).map_err(|why| line_error(&why))?;
         let binary = line.base64.map(|text| STANDARD.decode(text)).transpose().map_err(|error| line_error(&error))?;
-        let acl =
-            line.acl.iter().map(|entry| acl::parse(entry)).collect::<Result<_, _>>().map_err(|why| line_error(&why))?;
+        let acl = line
+            .acl
+            .iter()
+            .map(|entry| acl_input::parse(entry))
+            .collect::<Result<_, _>>()
+            .map_err(|why| line_error(&why))?;
         let data = binary.or(line.value.map(|text| text.into_owned().into_bytes()));
         tree.insert(line.path.into_owned(), CopyNode { data, acl, ..CopyNode::default() });
         expected = line.znodes.unwrap_or(expected);

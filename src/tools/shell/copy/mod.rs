@@ -5,27 +5,33 @@ mod compare;
 mod export;
 mod files;
 mod lines;
+mod moving;
 mod plan;
 mod spool;
 mod znodes;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use clap::Args;
 pub(super) use compare::{Diff, diff};
+pub(super) use moving::{Move, mv};
 use plan::{CopyNode, CopyStep, Plan, Subtree, plan};
 use ringkeeper_client::{Client, Options};
-use ringkeeper_wire::base::{OPEN_ACL, path};
+use ringkeeper_state::tree::acl_input;
+use ringkeeper_wire::base::{Acl, OPEN_ACL, path};
+pub(super) use znodes::replace;
 
-use super::batch;
 use super::context::Shell;
+use super::exposure::{self, Protection, Wanted};
 use super::failure::Kind;
 use super::output::note;
 use super::paths::{join, resolve, sequence, within};
 use super::text::plural;
 use super::walk::WalkOptions;
-use crate::error::{Explain, Outcome};
+use super::{batch, preflight};
+use crate::error::{CommandError, Explain, Outcome};
 
 /// How many overwrites and deletions are listed before the confirmation prompt.
 const SHOWN_MAX: usize = 10;
@@ -115,6 +121,14 @@ impl Location {
     }
 }
 
+fn is_path(end: &str) -> bool {
+    !matches!(end.split_once(':'), Some(("zk" | "dir" | "json", _)))
+}
+
+fn ephemeral(path: &str) -> CommandError {
+    Kind::Usage.because(format!("{path} is ephemeral: it belongs to its session"))
+}
+
 fn with_root(root: (String, CopyNode), rest: Nodes<'_>) -> Nodes<'_> {
     Box::new(std::iter::once(Ok(root)).chain(rest))
 }
@@ -122,6 +136,15 @@ fn with_root(root: (String, CopyNode), rest: Nodes<'_>) -> Nodes<'_> {
 impl CopyArgs {
     fn walk_options(&self) -> WalkOptions {
         WalkOptions { acl: !self.no_acl, ..WalkOptions::default() }
+    }
+
+    /// The command that repeats this one. It does only what is left, because it compares the two sides.
+    fn repetition(&self, shell: &Shell, command: &[&str], target: &str) -> Outcome<String> {
+        let absolute = |end: &str| if is_path(end) { shell.path(end) } else { Ok(end.to_owned()) };
+        let ends = [absolute(&self.source)?, absolute(target)?];
+        let flags = command.iter().copied().chain(self.no_acl.then_some("--no-acl"));
+        let line = shell.command(flags.chain(ends.iter().map(String::as_str)));
+        Ok(if self.source == "json:-" { line + " # with the same input" } else { line })
     }
 }
 
@@ -156,13 +179,10 @@ pub(super) fn cp(shell: &Shell, args: &CopyArgs, is_recursive: bool) -> Outcome 
     if !is_recursive && (nodes.next().is_some() || root.1.stat.num_children > 0) {
         return Err(Kind::Usage.because(format!("{} has children; cp -r copies them, too", args.source)));
     }
-    transfer(
-        shell,
-        (&source, with_root(root, nodes)),
-        &Location::open(shell, &resolve_target(&source, &args.target)?)?,
-        walk_options,
-        ExtraZnodes::Keep,
-    )
+    let target = resolve_target(&source, &args.target)?;
+    let finish = args.repetition(shell, if is_recursive { &["cp", "-r"] } else { &["cp"] }, &target)?;
+    let target = Location::open(shell, &target)?;
+    transfer(shell, (&source, with_root(root, nodes)), &target, walk_options, ExtraZnodes::Keep, &finish)
 }
 
 pub(super) fn sync(shell: &Shell, args: &CopyArgs) -> Outcome {
@@ -179,6 +199,7 @@ pub(super) fn sync(shell: &Shell, args: &CopyArgs) -> Outcome {
         &target,
         args.walk_options(),
         ExtraZnodes::Delete,
+        &args.repetition(shell, &["sync"], &args.target)?,
     )
 }
 
@@ -197,15 +218,15 @@ fn transfer(
     target: &Location,
     walk_options: WalkOptions,
     extra_znodes: ExtraZnodes,
+    finish: &str,
 ) -> Outcome {
     if let Location::Lines(file) = target {
         return export::export(shell, nodes, target, file.as_deref());
     }
-    let new = &nodes.collect::<Outcome<Subtree>>()?;
-    let deletes = extra_znodes == ExtraZnodes::Delete;
+    let mut new = nodes.collect::<Outcome<Subtree>>()?;
     match target {
-        Location::Directory(_) => files::check_acls(new)?,
-        _ => znodes::check_acls(new)?,
+        Location::Directory(_) => files::check_acls(&new)?,
+        _ => znodes::check_acls(&new)?,
     }
     let ephemerals = new.values().filter(|entry| entry.is_ephemeral()).count();
     note_ephemerals(ephemerals, new.len() - ephemerals)?;
@@ -213,40 +234,82 @@ fn transfer(
     let is_ephemeral_in_target =
         |path: &&String| !new[*path].is_ephemeral() && old.get(*path).is_some_and(CopyNode::is_ephemeral);
     if let Some(path) = new.keys().find(is_ephemeral_in_target) {
-        return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", target.name(path))));
+        return Err(ephemeral(&target.name(path)));
     }
-    let mut steps = plan(&old, new);
-    steps.retain(|(_, step)| !matches!(step, CopyStep::Delete(_)) || deletes);
-    if let Location::Znodes(client, root) = target
-        && walk_options.acl
-    {
-        // Refuse a copy that would expose values under a wider ACL. Only `sync` may change existing ACLs.
-        znodes::check_parent(client, root)?;
-        znodes::check_exposure(client, root, [&old, new], &steps, deletes)?;
+    if let Location::Znodes(client, _) = target {
+        match source {
+            _ if !walk_options.acl => new.values_mut().for_each(|node| node.acl = OPEN_ACL.to_vec()),
+            Location::Lines(_) => check_written_acls(client, &mut new, &old, extra_znodes)?,
+            _ => {}
+        }
     }
+    let mut steps = plan(&old, &new);
+    steps.retain(|(_, step)| !matches!(step, CopyStep::Delete(_)) || extra_znodes == ExtraZnodes::Delete);
     let names = || steps.iter().map(|(path, step)| (step.verb(), target.name(path)));
-    // Both calls return false in a dry run. `may_write` also enforces `--read-only`, which does not apply to files.
-    let may_proceed = if let Location::Znodes(..) = target {
-        shell.may_write(names())?
-    } else {
-        shell.proceed_unless_dry_run(names())?
-    };
-    if !may_proceed {
-        return Ok(());
-    }
-    let dangerous = steps.iter().filter(|(_, step)| !matches!(step, CopyStep::Create(_))).take(SHOWN_MAX);
-    let shown: Vec<_> = dangerous.map(|(path, step)| format!("\n  {} {}", step.verb(), target.name(path))).collect();
-    if !shown.is_empty() {
-        shell.confirm(|| format!("To do: {}. Among them:{}", summary(&steps), shown.concat()))?;
-    }
-    if let Location::Znodes(client, root) = target {
-        confirm_sequences(shell, source, root, &steps)?;
-        znodes::write(client, root, &steps)?;
-    } else if let Location::Directory(root) = target {
-        files::write(root, &steps)?;
+    let confirm = || overwrites(&steps, |path| target.name(path)).map_or(Ok(()), |effect| shell.confirm(|| effect));
+    match target {
+        Location::Znodes(client, root) => {
+            // Only `sync` may change existing ACLs.
+            let changes_acl = steps.iter().find(|(_, step)| matches!(step, CopyStep::SetAcl { .. }));
+            if let Some((path, _)) = changes_acl.filter(|_| extra_znodes == ExtraZnodes::Keep) {
+                let why = format!("{} has another ACL than its source", target.name(path));
+                return Err(Kind::Usage.because(why).hint("add --no-acl to copy anyway"));
+            }
+            let parents = exposure::missing_parents(client, root, walk_options.acl.then_some(Protection::Anything))?;
+            let mut writes = znodes::steps(client, root, &steps)?;
+            if !shell.may_write(names())? {
+                return Ok(());
+            }
+            preflight::check(client, &parents, &writes)?;
+            confirm()?;
+            confirm_sequences(shell, source, root, &steps)?;
+            batch::finishing(finish, || {
+                batch::create_parents(client, &parents).and_then(|()| znodes::write(client, &mut writes))
+            })?;
+        }
+        // `--read-only` does not apply to files.
+        _ if !shell.proceed_unless_dry_run(names())? => return Ok(()),
+        Location::Directory(root) => {
+            files::check_names(root, &steps)?;
+            confirm()?;
+            batch::finishing(finish, || files::write(root, &steps))?;
+        }
+        Location::Lines(_) => unreachable!("`export` has written them"),
     }
     note(&format!("Done: {}.", summary(&steps)));
     Ok(())
+}
+
+/// Checks the ACLs of a file, which a person may have written. A target that has such an ACL keeps its form of it: the
+/// server has replaced the scheme `auth`, and may hide hashes.
+fn check_written_acls(client: &Client, new: &mut Subtree, old: &Subtree, extra_znodes: ExtraZnodes) -> Outcome {
+    let mut wanted = BTreeMap::new();
+    for (path, node) in new {
+        let present = old.get(path);
+        let is_new = |entry: &&Acl| present.is_none_or(|it| !it.acl.contains(entry));
+        let checked = node.acl.iter().filter(is_new).try_for_each(acl_input::check);
+        checked.map_err(|why| Kind::Usage.because(format!("the ACL of {path} in the source: {why}")))?;
+        // `sync` sets the ACL again instead, unless it may not.
+        let is_repeated = |it: &&CopyNode| {
+            it.bytes() == node.bytes() && (extra_znodes == ExtraZnodes::Keep || acl_input::is_incomplete(&it.acl))
+        };
+        if let Some(present) = present.filter(is_repeated).filter(|it| !node.acl.is_empty() && it.acl != node.acl) {
+            if !wanted.contains_key(&node.acl) {
+                wanted.insert(node.acl.clone(), Wanted::new(client, &node.acl)?);
+            }
+            if wanted[&node.acl].is(&present.acl) {
+                node.acl.clone_from(&present.acl);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// What the user must confirm, if the plan does more than create znodes.
+fn overwrites(steps: &Plan<'_>, name: impl Fn(&str) -> String) -> Option<String> {
+    let dangerous = steps.iter().filter(|(_, step)| !matches!(step, CopyStep::Create(_))).take(SHOWN_MAX);
+    let shown = String::from_iter(dangerous.map(|(path, step)| format!("\n  {} {}", step.verb(), name(path))));
+    (!shown.is_empty()).then(|| format!("To do: {}. Among them:{shown}", summary(steps)))
 }
 
 fn note_ephemerals(count: usize, others: usize) -> Outcome {
@@ -275,36 +338,4 @@ fn confirm_sequences(shell: &Shell, source: &Location, root: &str, steps: &Plan<
 fn summary(steps: &Plan<'_>) -> String {
     let [new, gone] = ["create", "delete"].map(|verb| steps.iter().filter(|(_, step)| step.verb() == verb).count());
     format!("{new} new, {} changed, {gone} deleted", steps.len() - new - gone)
-}
-
-pub(super) fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
-    if [source, target].iter().any(|end| matches!(end.split_once(':'), Some(("zk" | "dir" | "json", _)))) {
-        return Err(Kind::Usage.because("mv works only within one ensemble; use cp -r, then rm -r"));
-    }
-    let (from, client) = (shell.path(source)?, shell.client()?);
-    let source = Location::Znodes(client.clone(), from.clone());
-    let to = shell.path(&resolve_target(&source, target)?)?;
-    if within(&from, &to).is_some() {
-        return Err(Kind::Usage.because(format!("{from} cannot move into itself")));
-    }
-    let mut nodes = source.stream(WalkOptions { acl: true, ..WalkOptions::default() })?;
-    let tree = with_root(source.take_root(&mut nodes)?, nodes).collect::<Outcome<Subtree>>()?;
-    let nothing = Subtree::new();
-    znodes::check_acls(&tree)?;
-    if let Some((path, _)) = tree.iter().find(|(_, entry)| entry.is_ephemeral()) {
-        return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", join(&from, path))));
-    }
-    znodes::check_parent(&client, &to)?;
-    let steps = plan(&nothing, &tree);
-    let mut changes = znodes::changes(&to, &steps);
-    changes.extend(znodes::changes(&from, &plan(&tree, &nothing)));
-    if !shell.may_write(changes.iter().map(batch::describe))? {
-        return Ok(());
-    }
-    confirm_sequences(shell, &source, &to, &steps)?;
-    if batch::batch_len(&changes) < changes.len() {
-        shell.confirm(|| format!("{from} is too large for one transaction. It is copied first, and then deleted."))?;
-    }
-    batch::make_parents(&client, &to, &OPEN_ACL)?;
-    batch::apply(&client, &changes)
 }

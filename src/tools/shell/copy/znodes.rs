@@ -1,19 +1,21 @@
 //! Reads and writes a subtree in an ensemble, for `cp`, `mv`, `sync` and `diff`.
-//! Also checks that a copy does not expose data under a wider ACL.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper_client::{Change, Client, NewNode};
-use ringkeeper_history::undo::has_other_readers;
-use ringkeeper_wire::base::{Acl, OPEN_ACL, Perms, path};
+use ringkeeper_client::Client;
+use ringkeeper_history::undo::{Step, has_other_readers};
+use ringkeeper_state::tree::acl_input::is_incomplete;
+use ringkeeper_wire::base::{Acl, Perms, Stat, path};
 
 use super::Nodes;
 use super::plan::{CopyNode, CopyStep, Plan, Subtree};
 use crate::error::Outcome;
+use crate::shell::exposure::{self, Protection};
 use crate::shell::failure::Kind;
 use crate::shell::paths::{join, within};
+use crate::shell::signals::SignalGuard;
 use crate::shell::walk::{Visit, Walk, WalkOptions};
-use crate::shell::{acl, batch, exposure};
+use crate::shell::{acl, batch, preflight};
 
 pub(super) fn read<'a>(client: &'a Client, root: &'a str, walk_options: WalkOptions) -> Nodes<'a> {
     let entry = |Visit { path, data, acl, stat, .. }| {
@@ -24,40 +26,58 @@ pub(super) fn read<'a>(client: &'a Client, root: &'a str, walk_options: WalkOpti
     Box::new(found.map(move |visit| visit.map(entry)))
 }
 
-/// Converts all steps except setACL into operations of a multi. Each fails if its znode has changed since it was read.
-pub(super) fn changes(root: &str, plan: &Plan<'_>) -> Vec<Change> {
-    let change = |path: String, step: &CopyStep<'_>| match step {
-        CopyStep::Create(entry) => {
-            let acl = if entry.acl.is_empty() { OPEN_ACL.to_vec() } else { entry.acl.clone() };
-            Some(Change::Create(NewNode { data: entry.data.clone(), acl, ..NewNode::new(&path, b"") }))
-        }
-        CopyStep::Set { old, new } => Some(Change::Set { path, data: new.data.clone(), version: old.stat.version }),
-        CopyStep::Delete(old) => Some(Change::Delete { path, version: old.stat.version }),
-        CopyStep::SetAcl { .. } => None,
+/// The writes that carry out a plan. Each fails if its znode has changed since it was read.
+///
+/// A setACL cannot be part of a multi, so the order keeps values from being exposed: ACLs are narrowed before the other
+/// writes, and get their final form afterwards. The step that sets the final form has `ends_loan`.
+pub(super) fn steps(client: &Client, root: &str, plan: &Plan<'_>) -> Outcome<Vec<Step>> {
+    let interim = interim_acls(client, plan)?;
+    let narrow = |(path, (acl, version)): (&&str, &(Vec<Acl>, i32))| Step::SetAcl {
+        path: join(root, path),
+        acl: acl.clone(),
+        version: *version,
+        ends_loan: false,
     };
-    plan.iter().filter_map(|(path, step)| change(join(root, path), step)).collect()
+    let (mut steps, mut final_acls) = (Vec::from_iter(interim.iter().map(narrow)), Vec::new());
+    for (below, step) in plan {
+        let path = join(root, below);
+        match step {
+            CopyStep::Create(new) => steps.push(batch::creation(path, new.data.clone(), new.acl.clone())),
+            CopyStep::Set { old, new } => {
+                steps.push(Step::Set { path, value: new.data.clone().map(Into::into), version: old.stat.version });
+            }
+            CopyStep::Delete(old) => steps.push(Step::Delete { path, version: old.stat.version }),
+            CopyStep::SetAcl { old, new } => {
+                let ends_loan = interim.contains_key(below);
+                let version = old.stat.aversion.wrapping_add(ends_loan.into());
+                final_acls.push(Step::SetAcl { path, acl: new.acl.clone(), version, ends_loan });
+            }
+        }
+    }
+    // Children come first, because a final ACL may hide them from a repeated command.
+    steps.extend(final_acls.into_iter().rev());
+    exposure::admit(client, Protection::Anything, steps.iter_mut().filter_map(batch::acl_of), &BTreeSet::new())?;
+    Ok(steps)
 }
 
-/// A setACL cannot be part of a multi, so the order keeps values from being exposed: ACLs are narrowed before the other
-/// writes, and get their final form afterwards.
-pub(super) fn write(client: &Client, root: &str, plan: &Plan<'_>) -> Outcome {
-    let interim = interim_acls(client, plan)?;
-    let narrowing = interim.iter().map(|(path, (acl, version))| (join(root, path), acl.as_slice(), *version));
-    let final_acls = plan.iter().filter_map(|(path, step)| {
-        let CopyStep::SetAcl { old, new } = step else { return None };
-        let version = old.stat.aversion.wrapping_add(interim.contains_key(path).into());
-        Some((join(root, path), new.acl.as_slice(), version))
-    });
-    batch::make_parents(client, root, &OPEN_ACL)?;
-    let written = acl::set_all(client, narrowing)
-        .and_then(|()| batch::apply(client, &changes(root, plan)))
-        .and_then(|()| acl::set_all(client, final_acls));
-    match interim.keys().next() {
-        Some(path) => written.map_err(|failure| {
-            failure.hint(&format!("{} may have a temporary ACL until a sync succeeds", join(root, path)))
-        }),
-        None => written,
-    }
+/// Makes the result of [`steps`].
+pub(super) fn write(client: &Client, steps: &mut [Step]) -> Outcome {
+    batch::apply(client, steps).map_err(|failure| {
+        let narrowed = steps.iter().find(|step| matches!(step, Step::SetAcl { ends_loan: true, .. }));
+        let hint = narrowed.map(|step| format!("{} may have a temporary ACL until the command succeeds", step.path()));
+        hint.iter().fold(failure, |failure, hint| failure.hint(hint))
+    })
+}
+
+/// Gives an existing znode another ACL and another value, so that neither value gains a reader.
+pub(crate) fn replace(client: &Client, path: &str, old: (Vec<Acl>, Stat), new: (Vec<Acl>, Vec<u8>)) -> Outcome {
+    let old = &CopyNode { acl: old.0, stat: old.1, data: None };
+    let new = &CopyNode { acl: new.0, data: Some(new.1), ..CopyNode::default() };
+    let mut steps =
+        steps(client, path, &vec![("/", CopyStep::Set { old, new }), ("/", CopyStep::SetAcl { old, new })])?;
+    preflight::check(client, &[], &steps)?;
+    let _signal_guard = SignalGuard::all();
+    write(client, &mut steps)
 }
 
 /// The ACLs to set before the writes, with the versions that they replace. A znode needs one if its value or its
@@ -97,55 +117,9 @@ pub(super) fn check_acls(tree: &Subtree) -> Outcome {
 
 /// Fails if an ACL of the source lacks its password hashes.
 pub(super) fn check_acl(path: &str, node: &CopyNode) -> Outcome {
-    if exposure::is_incomplete(&node.acl) {
+    if is_incomplete(&node.acl) {
         let why = format!("the ACL of {path} in the source is hidden; log in as its admin, or copy with --no-acl");
         return Err(Kind::Denied.because(why));
     }
     Ok(())
-}
-
-/// Refuses a copy that may make a value readable to more clients. `old` is the current target. There are two cases:
-/// - A target znode exists with another ACL than its source, and the command may not change ACLs (`sets_acls`).
-/// - A new znode would be open to all because its source has no ACL, as with a file, but its parent is protected.
-pub(super) fn check_exposure(
-    client: &Client,
-    root: &str,
-    [old, new]: [&Subtree; 2],
-    plan: &Plan<'_>,
-    sets_acls: bool,
-) -> Outcome {
-    // A parent that the copy creates or changes has the ACL of its source.
-    let is_protected = |below: &str| match path::parent(below) {
-        Some(parent) => {
-            let mut lists = [new, old].into_iter().filter_map(|tree| Some(&tree.get(parent)?.acl));
-            Ok(lists.find(|acl| !acl.is_empty()).is_some_and(|acl| *acl != OPEN_ACL))
-        }
-        None => is_protected_above(client, root),
-    };
-    for (below, step) in plan {
-        let why = match step {
-            CopyStep::SetAcl { .. } if !sets_acls => "has another ACL than its source",
-            CopyStep::Create(entry) if entry.acl.is_empty() && is_protected(below)? => {
-                "would be open to all, unlike its parent"
-            }
-            _ => continue,
-        };
-        return Err(Kind::Usage.because(format!("{} {why}; add --no-acl to copy anyway", join(root, below))));
-    }
-    Ok(())
-}
-
-/// Fails if the parent of `root` is missing and would be created below a protected znode. Missing parents are created
-/// with an open ACL, so anybody could then delete or replace the copy.
-pub(super) fn check_parent(client: &Client, root: &str) -> Outcome {
-    let Some(parent) = path::parent(root) else { return Ok(()) };
-    if client.stat(parent, false).found() == Ok(None) && is_protected_above(client, parent)? {
-        return Err(Kind::Usage.because(format!("{parent} would be open to all, unlike its parent; create it first")));
-    }
-    Ok(())
-}
-
-/// Whether the nearest znode above `root` is not open to all.
-fn is_protected_above(client: &Client, root: &str) -> Outcome<bool> {
-    Ok(exposure::nearest_ancestor(client, root)?.is_some_and(|it| it.acl.is_none_or(|acl| acl != OPEN_ACL)))
 }

@@ -11,7 +11,6 @@ use super::ZkCli;
 use super::errors::{CliError, OrCliError, Outcome, check_path, exception, handled_message};
 use super::print::{self, err, out};
 use super::syntax::Call;
-use crate::shell::acl;
 use crate::shell::paths::join;
 
 const TTL_MS_MAX: i64 = (1 << 40) - 1;
@@ -224,7 +223,7 @@ fn parse_acl(text: &str) -> Vec<Acl> {
     let (mut list, entries) = (Vec::new(), text.trim_end_matches(','));
     // Split as Java does: an empty text has one empty entry, but a text of only commas has none.
     for entry in entries.split(',').filter(|_| text.is_empty() || !entries.is_empty()) {
-        let Some((scheme, id, letters)) = acl::parts(entry) else {
+        let Some((scheme, id, letters)) = ringkeeper_state::tree::acl_input::parts(entry) else {
             err(format!("{entry} does not have the form scheme:id:perm"));
             continue;
         };

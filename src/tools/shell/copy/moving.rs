@@ -1,0 +1,189 @@
+//! The shell command `mv`. A move that fits into one transaction is atomic.
+//!
+//! A larger move works in rounds. Each round reads both sides, and copies what differs. Only a round that finds no
+//! difference deletes the source, and each deletion names the version that was compared. So whenever the move stops,
+//! the source has every znode that is not up to date in the target, and another run with `--resume` can finish it.
+
+use clap::Args;
+use ringkeeper_client::Client;
+use ringkeeper_history::undo::{Step, has_other_readers};
+
+use super::plan::{CopyStep, Plan, Subtree, plan};
+use super::{Location, confirm_sequences, is_path, overwrites, resolve_target, znodes};
+use crate::error::Outcome;
+use crate::shell::batch::{self, Limits};
+use crate::shell::context::Shell;
+use crate::shell::exposure::{self, Protection};
+use crate::shell::failure::Kind;
+use crate::shell::paths::{join, within};
+use crate::shell::preflight;
+use crate::shell::text::plural;
+use crate::shell::walk::WalkOptions;
+
+/// A move gives up if other clients change the source in so many rounds.
+const ROUNDS_MAX: usize = 5;
+
+#[derive(Debug, Args)]
+pub(crate) struct Move {
+    source: String,
+    target: String,
+    /// Finish an interrupted move: bring the existing target up to date, and delete the rest of the source
+    #[arg(long)]
+    resume: bool,
+}
+
+struct Ends<'a> {
+    client: &'a Client,
+    from: String,
+    to: String,
+}
+
+/// The writes of one round.
+struct Round {
+    copying: Vec<Step>,
+    deletions: Vec<Step>,
+}
+
+pub(crate) fn mv(shell: &Shell, args: &Move) -> Outcome {
+    if !is_path(&args.source) || !is_path(&args.target) {
+        return Err(Kind::Usage.because("mv works only within one ensemble; use cp -r, then rm -r"));
+    }
+    let (from, client) = (shell.path(&args.source)?, shell.client()?);
+    let location = Location::Znodes(client.clone(), from.clone());
+    let ends = Ends { client: &client, to: shell.path(&resolve_target(&location, &args.target)?)?, from };
+    let Ends { from, to, .. } = &ends;
+    if within(from, to).is_some() {
+        return Err(Kind::Usage.because(format!("{from} cannot move into itself")));
+    }
+    let finish = shell.command(["mv", "--resume", from, to]);
+    let (source, has_target) = (ends.read_source()?, client.stat(to, false).found() != Ok(None));
+    match (source.is_empty(), has_target, args.resume) {
+        // The last transaction was made, but its answer was lost.
+        (true, true, true) => return Ok(()),
+        (true, ..) => return Err(Kind::NoNode.because(format!("{from} does not exist"))),
+        (_, true, _) if within(to, from).is_some() => {
+            return Err(Kind::Exists.because(format!("{to}: the znode exists already")));
+        }
+        (_, true, false) => {
+            let why = format!("{to}: the znode exists already, and may have the only copy of some znodes");
+            return Err(Kind::Exists.because(why).next_step(format!("If an earlier move has stopped: {finish}")));
+        }
+        _ => {}
+    }
+    let target = if has_target { ends.read(to)? } else { Subtree::new() };
+    let differences = ends.differences(&target, &source, &Subtree::new())?;
+    let parents = exposure::missing_parents(&client, to, Some(Protection::Anything))?;
+    let Round { copying: mut steps, deletions } = ends.round(&differences, &source)?;
+    let copied = steps.len();
+    steps.extend(deletions);
+    if !shell.may_write(steps.iter().map(batch::describe))? {
+        return Ok(());
+    }
+    preflight::check(&client, &parents, &steps)?;
+    confirm_sequences(shell, &location, to, &differences)?;
+    overwrites(&differences, |path| join(to, path)).map_or(Ok(()), |effect| shell.confirm(|| effect))?;
+    if Limits::SHELL.transactions(&steps) == 1 {
+        batch::create_parents(&client, &parents)?;
+        return match batch::apply(&client, &mut steps) {
+            Err(failure) if failure.is(Kind::Connection) => batch::finishing(&finish, || Err(failure)),
+            outcome => outcome,
+        };
+    }
+    shell.confirm(|| format!("{from} is too large for one transaction. It is copied first, and then deleted."))?;
+    steps.truncate(copied);
+    drop(differences);
+    // An earlier run may have deleted a part of the source.
+    let mut is_source_whole = !args.resume;
+    batch::finishing(&finish, || {
+        let moved = batch::create_parents(&client, &parents)
+            .and_then(|()| znodes::write(&client, &mut steps))
+            .and_then(|()| ends.finish(source, &mut is_source_whole));
+        moved.map_err(|failure| {
+            failure.or_interrupted().hint(&match is_source_whole {
+                true => format!("{from} is still complete, and {to} is not"),
+                false => format!("some znodes may be only in {to}, and others only in {from}, so delete neither"),
+            })
+        })
+    })
+}
+
+impl Ends<'_> {
+    fn read(&self, root: &str) -> Outcome<Subtree> {
+        znodes::read(self.client, root, WalkOptions { acl: true, ..WalkOptions::default() }).collect()
+    }
+
+    fn read_source(&self) -> Outcome<Subtree> {
+        let tree = self.read(&self.from)?;
+        znodes::check_acls(&tree)?;
+        match tree.iter().find(|(_, node)| node.is_ephemeral()) {
+            Some((path, _)) => Err(super::ephemeral(&join(&self.from, path))),
+            None => Ok(tree),
+        }
+    }
+
+    /// What the target lacks. `copied` is the source as this command has last copied it.
+    fn differences<'a>(&self, target: &'a Subtree, source: &'a Subtree, copied: &Subtree) -> Outcome<Plan<'a>> {
+        if let Some((path, _)) = target.iter().find(|(path, node)| node.is_ephemeral() && source.contains_key(*path)) {
+            return Err(super::ephemeral(&join(&self.to, path)));
+        }
+        let mut steps = plan(target, source);
+        let is_our_copy = |path: &str| copied.get(path).is_some_and(|it| it.bytes() == target[path].bytes());
+        // A client that already uses the target must not lose its write.
+        let is_newer = |(path, step): &&(&str, CopyStep<'_>)| {
+            matches!(step, CopyStep::Set { old, new } if old.stat.version > 0 && old.stat.mzxid > new.stat.mzxid)
+                && !is_our_copy(path)
+        };
+        if let Some((path, _)) = steps.iter().find(is_newer) {
+            let why = format!("{} was written after {}", join(&self.to, path), join(&self.from, path));
+            return Err(Kind::Conflict.because(why).hint("give both the value that you want to keep"));
+        }
+        // Its copy may be unwanted. It may also be the last one, if somebody else is moving or deleting the source.
+        let mut vanished = copied.keys().filter(|path| !source.contains_key(*path));
+        if let Some(path) = vanished.next() {
+            let (path, count) = (join(&self.from, path), plural(1 + vanished.count(), "znode"));
+            let why = format!("another client has deleted {count} during the move, such as {path}; the copies stay");
+            return Err(Kind::Conflict.because(why));
+        }
+        steps.retain(|(path, step)| match step {
+            CopyStep::Delete(_) => false,
+            // The user may have opened the source only to let the move go on.
+            CopyStep::SetAcl { old, new } => {
+                has_other_readers(&old.acl, &new.acl) || copied.get(*path).is_some_and(|it| it.acl == old.acl)
+            }
+            CopyStep::Create(_) | CopyStep::Set { .. } => true,
+        });
+        Ok(steps)
+    }
+
+    fn round(&self, differences: &Plan<'_>, source: &Subtree) -> Outcome<Round> {
+        Ok(Round {
+            copying: znodes::steps(self.client, &self.to, differences)?,
+            deletions: znodes::steps(self.client, &self.from, &plan(source, &Subtree::new()))?,
+        })
+    }
+
+    /// The rounds after the first, which has copied `copied`.
+    fn finish(&self, mut copied: Subtree, is_source_whole: &mut bool) -> Outcome {
+        let mut busy = self.from.clone();
+        for _ in 0..ROUNDS_MAX {
+            let (source, target) = (self.read_source()?, self.read(&self.to)?);
+            *is_source_whole &= copied.keys().all(|path| source.contains_key(path));
+            let differences = self.differences(&target, &source, &copied)?;
+            let Round { mut copying, mut deletions } = self.round(&differences, &source)?;
+            if let Some((path, _)) = differences.first() {
+                busy = join(&self.from, path);
+                znodes::write(self.client, &mut copying)?;
+                drop(differences);
+                copied = source;
+                continue;
+            }
+            // From here on, a znode that the source lacks may have been moved.
+            (*is_source_whole, copied) = (false, Subtree::new());
+            match batch::apply(self.client, &mut deletions) {
+                Err(failure) if [Kind::Conflict, Kind::Exists, Kind::NoNode].iter().any(|it| failure.is(*it)) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(Kind::Conflict.because(format!("another client keeps changing {busy}")).hint("stop that client"))
+    }
+}
