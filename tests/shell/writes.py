@@ -96,6 +96,7 @@ def no_value_gets_unexpected_readers(rig):
     for line in "create --no-acl @/vault/a x", "touch --no-acl @/vault/b", "txn 'create --no-acl @/vault/c'":
         run(rig, line, root)
     same([rig.zk.get_acls(f"{root}/vault/{name}")[0] for name in "abc"], [OPEN_ACL_UNSAFE] * 3)
+    run(rig, "create --if-absent @/vault/dropped x --acl world:anyone:w", root)
     run(rig, "create @/vault/key x", root, code=4)
     run(rig, "create @/vault/none/a x", root, code=3)
 

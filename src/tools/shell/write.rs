@@ -118,17 +118,18 @@ impl NodeArgs {
 
 pub(super) fn create(shell: &Shell, args: &Create) -> Outcome {
     let (node, client) = (args.node.build(shell)?, shell.client()?);
-    let path = node.path.clone();
-    let created = match create_node(shell, "create", node, &args.node.access, args.parents, args.if_absent) {
-        Err(failure) if args.if_absent && failure.is(Kind::Exists) => Some(path),
-        created => created?,
-    };
-    let Some(path) = created else { return Ok(()) };
-    if args.if_absent && other_acl(&client, &path, &args.node.access.acl)?.is_some() {
-        let why = format!("{path} exists already, with another ACL than --acl names; `acl` changes it");
-        return Err(Kind::Exists.because(why));
-    }
-    shell.out().row(&["path"], &[Cell::text(path)])
+    let (path, access) = (node.path.clone(), &args.node.access);
+    // With `--acl`, it matters whether the znode was there already.
+    let created =
+        match create_node(shell, "create", node, access, args.parents, args.if_absent && access.acl.is_empty()) {
+            Err(failure) if args.if_absent && failure.is(Kind::Exists) => match other_acl(&client, &path, &access.acl)?
+            {
+                Some(_) => return Err(failure.hint("it has another ACL than --acl names, which `acl` can change")),
+                None => Some(path),
+            },
+            created => created?,
+        };
+    created.map_or(Ok(()), |path| shell.out().row(&["path"], &[Cell::text(path)]))
 }
 
 /// Creates a znode for `create`, `put` and `touch`, and returns its path. Returns `None` in a dry run.
@@ -236,13 +237,15 @@ pub(crate) struct Put {
 pub(super) fn put(shell: &Shell, args: &Put) -> Outcome {
     let data = args.content.read()?.ok_or_else(|| Kind::Usage.because("put needs a value, or --file"))?;
     let (path, client, wanted) = (shell.path(&args.path)?, shell.client()?, &args.access.acl);
+    // A user who may not read the path cannot check `--acl` against a present znode, but may create a new one.
+    let mut is_missing = client.stat(&path, false).found().map_or(!wanted.is_empty(), |stat| stat.is_none());
     // Another client may create or delete the znode between the requests.
     let version = loop {
         signals::check()?;
-        if client.stat(&path, false).found() == Ok(None) {
+        if is_missing {
             let node = NewNode { acl: args.access.for_new_znode(), ..NewNode::new(&path, &data) };
             match create_node(shell, "put", node, &args.access, args.parents, false) {
-                Err(failure) if failure.is(Kind::Exists) => continue,
+                Err(failure) if failure.is(Kind::Exists) => {}
                 created => break created?.map(|_| 0),
             }
         }
@@ -259,6 +262,7 @@ pub(super) fn put(shell: &Shell, args: &Put) -> Outcome {
         if let Some(set) = client.set(&path, Some(data.clone()), ANY_VERSION).found().transpose() {
             break Some(with_write_context(set, &path, data.len())?.version);
         }
+        is_missing = true;
     };
     version.map_or(Ok(()), |version| print_version(shell, path, version))
 }
