@@ -4,6 +4,7 @@
 #![allow(unsafe_code)]
 
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
 use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter, sock_fprog};
@@ -11,7 +12,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use rustix::process::Signal;
 use zookeeper_client as zk;
 
-use crate::support::{Limit, OPEN, Server, TIMEOUT, figure};
+use crate::support::{Limit, OPEN, Server, TIMEOUT, binary, figure};
 use crate::wire::{self, Raw};
 
 /// What a client does in its life; enough at once that the ring would be used.
@@ -50,10 +51,20 @@ fn is_told(server: &Server, words: &[&str]) {
 }
 
 #[tokio::test]
-async fn epoll_serves_when_it_is_asked_for() {
-    let server = Server::start("epoll", "ringkeeper.engine=epoll");
+async fn epoll_makes_no_call_of_io_uring() {
+    let kill_for_io_uring: Limit = || filter_io_uring(libc::SECCOMP_RET_KILL_PROCESS);
+    let mut server = Server::start_within("epoll", "ringkeeper.engine=epoll\nsnapCount=20", kill_for_io_uring);
     is_served(&server).await;
-    is_told(&server, &["engine=\"epoll\""]);
+    is_told(&server, &["engine=\"epoll\"", "host=\"thread\""]);
+    server.signal(Signal::TERM);
+    assert_eq!(server.wait_for_end(TIMEOUT).code(), Some(0));
+    for command in ["check-config", "tune"] {
+        let mut process = binary();
+        // SAFETY: the filter takes a few system calls, which a child may make before it becomes another program.
+        unsafe { process.pre_exec(kill_for_io_uring) };
+        let done = process.arg(command).arg(server.directory.join("zoo.cfg")).output().unwrap();
+        assert!(done.status.success(), "{command}: {done:?}");
+    }
 }
 
 /// A server that did not run for longer than its sessions may be silent hears what came meanwhile before it judges them.
@@ -98,19 +109,27 @@ fn a_pause_of_the_server_ends_no_session() {
     });
 }
 
-/// Makes the three calls of io_uring fail with `errno`, for this process and what it starts.
 fn refuse_io_uring(errno: i32) -> io::Result<()> {
-    let calls = [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
-    calls.into_iter().try_for_each(|call| refuse(call, errno))
+    filter_io_uring(libc::SECCOMP_RET_ERRNO | errno as u32)
 }
 
 fn refuse(call: libc::c_long, errno: i32) -> io::Result<()> {
+    filter(call, libc::SECCOMP_RET_ERRNO | errno as u32)
+}
+
+fn filter_io_uring(action: u32) -> io::Result<()> {
+    let calls = [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
+    calls.into_iter().try_for_each(|call| filter(call, action))
+}
+
+/// Answers `call` with the seccomp `action`, for this process and what it starts.
+fn filter(call: libc::c_long, action: u32) -> io::Result<()> {
     let statement = |code: u32, k: u32| sock_filter { code: code as u16, jt: 0, jf: 0, k };
     let mut filter = [
         statement(BPF_LD | BPF_W | BPF_ABS, 0),
         sock_filter { jt: 1, ..statement(BPF_JMP | BPF_JEQ | BPF_K, call as u32) },
         statement(BPF_RET | BPF_K, libc::SECCOMP_RET_ALLOW),
-        statement(BPF_RET | BPF_K, libc::SECCOMP_RET_ERRNO | errno as u32),
+        statement(BPF_RET | BPF_K, action),
     ];
     let program = sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
     // SAFETY: prctl(2) reads the program and its statements, which live across the calls.

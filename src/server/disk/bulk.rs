@@ -26,6 +26,7 @@ use std::time::Duration;
 use std::{future, io, thread};
 
 use glommio::{Latency, Shares};
+use ringkeeper_config::EnginePreference;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
@@ -187,14 +188,13 @@ impl BulkTasks {
         TaskHandle { requests, replies }
     }
 
-    /// Starts the tasks: on glommio if it `may_use_ring` and can start. The new threads inherit the caller's CPUs.
+    /// Starts the tasks: on glommio if that may and can start. The new threads inherit the caller's CPUs.
     ///
     /// Errors: a thread could not be started.
-    pub(crate) fn start(self, may_use_ring: bool) -> io::Result<()> {
+    pub(crate) fn start(self, engine: EnginePreference) -> io::Result<()> {
         let ((urgent, urgent_calls), (low_priority, low_priority_calls)) =
             (mpsc::channel::<BlockingCall>(), mpsc::channel::<BlockingCall>());
-        let Some((executor, main_waker)) = may_use_ring.then(|| start_executor(urgent.clone())).transpose()?.flatten()
-        else {
+        let Some((executor, main_waker)) = start_executor(engine, urgent.clone())? else {
             return self.tasks.into_iter().try_for_each(|(job, task)| start_thread(job, task));
         };
         spawn("disk-names", true, move || run_calls_and_wake(&urgent_calls, &main_waker))?;
@@ -213,11 +213,12 @@ type TaskList = Vec<(Job, Task, TaskContext)>;
 /// Starts the `disk` thread. Returns the channel on which it expects its tasks, and its waker. `None` if glommio cannot
 /// start. `urgent_sender` leads to the `disk-names` thread, which wakes it periodically.
 fn start_executor(
+    engine: EnginePreference,
     urgent_sender: mpsc::Sender<BlockingCall>,
 ) -> io::Result<Option<(mpsc::Sender<TaskList>, Arc<IdleWaker>)>> {
     let (started, outcome) = mpsc::channel();
     thread::Builder::new().name("disk".into()).spawn(move || {
-        let Some(executor) = placement::glommio_executor(None) else { return };
+        let Some(executor) = placement::glommio_executor(None, engine) else { return };
         placement::confine_ring_workers();
         executor.run(async {
             let (sender, tasks) = mpsc::channel::<TaskList>();
@@ -307,16 +308,16 @@ fn spawn(name: &str, is_urgent: bool, work: impl FnOnce() + Send + 'static) -> i
 pub(crate) fn with_and_without_io_uring(test: impl AsyncFnOnce(TaskContext) + Clone + Send + 'static) {
     use futures_lite::FutureExt;
 
-    for may_use_ring in [false, true] {
+    for engine in [EnginePreference::Epoll, EnginePreference::Auto] {
         let (mut bulk, (sender, outcome), test) = (BulkTasks::default(), mpsc::channel(), test.clone());
         bulk.add(Job::Packing, async move |context| {
-            if may_use_ring && !context.is_on_glommio() {
+            if engine == EnginePreference::Auto && !context.is_on_glommio() {
                 crate::skip::skip("glommio cannot start");
             }
             sender.send(std::panic::AssertUnwindSafe(test(context)).catch_unwind().await.is_ok()).unwrap();
         });
-        bulk.start(may_use_ring).unwrap();
-        assert_eq!(outcome.recv_timeout(Duration::from_secs(120)), Ok(true), "may_use_ring: {may_use_ring}");
+        bulk.start(engine).unwrap();
+        assert_eq!(outcome.recv_timeout(Duration::from_secs(120)), Ok(true), "{engine:?}");
     }
 }
 
@@ -329,7 +330,7 @@ mod tests {
 
     #[test]
     fn chores_go_on_beside_a_call_that_hangs_and_a_task_that_computes() {
-        for may_use_ring in [false, true] {
+        for engine in [EnginePreference::Epoll, EnginePreference::Auto] {
             let (mut bulk, (hangs, hanging), (release, held)) =
                 (BulkTasks::default(), mpsc::channel(), mpsc::channel::<()>());
             let is_over = Arc::new(AtomicBool::new(false));
@@ -350,7 +351,7 @@ mod tests {
                         done.send(context.unblock(move || number).await).unwrap();
                     }
                 });
-            bulk.start(may_use_ring).unwrap();
+            bulk.start(engine).unwrap();
             hanging.recv().unwrap();
             for number in 0..20 {
                 chores.submit(number);

@@ -191,7 +191,7 @@ mod tests {
         };
         let mut bulk = BulkTasks::default();
         let port = DiskPort::start(settings, &mut bulk, &Wake::new().unwrap()).unwrap();
-        bulk.start(true).unwrap();
+        bulk.start(ringkeeper_config::EnginePreference::Auto).unwrap();
         (port, file)
     }
 

@@ -44,7 +44,7 @@ impl IoBackend {
     pub fn probe(preference: EnginePreference) -> Result<IoBackend, String> {
         let (sender, receiver) = mpsc::channel();
         let place = Place { cpu: None, replica: false, shard: None };
-        let thread = placement::start(&place, move |host| {
+        let thread = placement::start(&place, preference, move |host| {
             let _ = sender.send(IoBackend::open(preference, host).map(|(_, backend)| backend));
         });
         thread.map_err(|error| format!("cannot start a thread for an executor: {error}"))?;

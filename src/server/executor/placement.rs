@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement};
 use io_uring::{IoUring, Probe, opcode};
+use ringkeeper_config::EnginePreference;
 
 use super::pinning::{pin, take_role};
 use crate::disk::journal_thread::ask_for_short_slices;
@@ -45,17 +46,21 @@ const IO_MEMORY_BYTES: usize = 64 << 10;
 /// Effectively disables glommio's preemption timer, whose expiry can make glommio sleep although a task is ready.
 const PREEMPT_INTERVAL: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Starts an executor: a thread that runs `work`, in a glommio executor if that can start. The argument of `work` is
-/// `glommio` or `thread`.
+/// Starts an executor: a thread that runs `work`, in a glommio executor if that may and can start. The argument of
+/// `work` is `glommio` or `thread`.
 ///
 /// Errors: the thread could not be started.
-pub(crate) fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'static) -> io::Result<JoinHandle<()>> {
+pub(crate) fn start(
+    place: &Place,
+    engine: EnginePreference,
+    work: impl FnOnce(&'static str) + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
     let (cpu, role) = (place.cpu, place.machines());
     thread::Builder::new().name(place.name()).spawn(move || {
         take_role(&role);
         cpu.into_iter().for_each(|cpu| pin(None, &[cpu]));
         ask_for_short_slices(); // So a request takes the CPU from a busy neighbour at once.
-        match glommio_executor(cpu) {
+        match glommio_executor(cpu, engine) {
             // `work` is the executor's only task, and blocks the thread when it sleeps.
             Some(executor) => executor.run(async { work("glommio") }),
             None => work("thread"),
@@ -63,11 +68,15 @@ pub(crate) fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'sta
     })
 }
 
-/// An executor on the calling thread, if glommio can start.
+/// An executor on the calling thread, if `engine` allows io_uring and glommio can start.
 ///
 /// It has no thread for blocking calls. Its tasks must not use `spawn_blocking`, nor rename, remove or truncate a file
 /// through glommio.
-pub(crate) fn glommio_executor(cpu: Option<usize>) -> Option<LocalExecutor> {
+pub(crate) fn glommio_executor(cpu: Option<usize>, engine: EnginePreference) -> Option<LocalExecutor> {
+    // A policy may kill the process for any call of io_uring, even for the probe below.
+    if engine == EnginePreference::Epoll {
+        return None;
+    }
     let builder = LocalExecutorBuilder::new(cpu.map_or(Placement::Unbound, Placement::Fixed))
         .io_memory(IO_MEMORY_BYTES)
         .ring_depth(RING_DEPTH)

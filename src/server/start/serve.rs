@@ -635,7 +635,7 @@ impl Plan {
             writer_log: None,
         });
         bulk.keep_locked(lock);
-        bulk.start(setup.engine != EnginePreference::Epoll)?;
+        bulk.start(setup.engine)?;
         Ok(Plan { stop, assignments, initial_effects: booted.effects })
     }
 
@@ -652,7 +652,9 @@ impl Plan {
                 replica::Effects::default()
             };
             let (stop, started, place) = (self.stop.clone(), started.clone(), assignment.place);
-            let thread = placement::start(&place, move |host| run_executor(assignment, boot, &stop, host, started));
+            let thread = placement::start(&place, assignment.engine, move |host| {
+                run_executor(assignment, boot, &stop, host, started)
+            });
             threads
                 .push(thread.map_err(|error| {
                     ServeError::Start(format!("cannot start the thread {}: {error}", place.name()))
