@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import subprocess
 from collections.abc import Callable
 
 import pytest
@@ -74,6 +75,44 @@ def test_each_member_may_have_its_own_user(ensemble: Make) -> None:
         member.stop()
         launch_as(20_000 + member.sid, member)
         made.wait_serving()
+
+
+def behind_dnat(ensemble: Make, settings: str = "") -> Ensemble:
+    """Each member listens on 127.0.0.1, and the others list it under an address and ports at which nobody listens."""
+    made = ensemble(settings=settings, start=False)
+    subprocess.run(["ip", "route", "replace", "192.0.2.0/24", "dev", "lo", "src", "127.0.0.1"], check=True)
+    for member in made.members:
+        for listed, real in (2888, member.quorum_port), (3888, member.election_port):
+            rule = f"OUTPUT -p tcp -d 192.0.2.{member.sid} --dport {listed} -j DNAT --to 127.0.0.1:{real}"
+            subprocess.run(["iptables", "-t", "nat", "-A", *rule.split()], check=True)
+        member.listed = [member]
+        member.settings += "".join(f"server.{it.sid}=192.0.2.{it.sid}:2888:3888\n" for it in made.members if it is not member)
+    return made
+
+
+@pytest.mark.isolated
+@pytest.mark.parametrize("settings", ["", "quorumListenOnAllIPs=true\n"], ids=["one address", "all addresses"])
+def test_dnat_admits_members_and_no_other_user(ensemble: Make, settings: str) -> None:
+    made = behind_dnat(ensemble, settings)
+    for member in made.members:
+        launch_as(20_000 + member.sid % 2, member)
+    made.wait_serving()
+    made[1].stop()
+    made.wait_serving(made.members[1:])
+    launch_as(NOBODY, made[1])
+    stays_out(made[1], made.members[1:])
+
+
+@pytest.mark.isolated
+def test_a_member_does_not_dial_another_user_through_dnat(ensemble: Make) -> None:
+    made = behind_dnat(ensemble).__enter__()
+    made[1].stop()
+    # The stranger reaches nobody, so only the members' own calls can meet it.
+    made[1].settings = made[1].settings.replace(":3888", ":3889")
+    launch_as(NOBODY, made[1])
+    made[2].stop()
+    wait_for("member 3 hangs up", lambda: REFUSED[1] in made[3].words, 60)
+    assert not made[1].serves()
 
 
 def test_apache_may_run_as_another_user(ensemble: Make) -> None:

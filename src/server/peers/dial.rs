@@ -19,7 +19,6 @@ use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::link::Conn;
-use super::local_users::is_local;
 use super::resolve::LookupFor;
 use super::transport::Transport;
 use super::{Link, LinkEvent, LinkState, Peers, TokenOwner, dialling, routes, token, warn_throttled};
@@ -332,7 +331,7 @@ impl Peers {
             if self.handshaker.as_ref().is_some_and(|handshaker| handshaker.dials_tls) {
                 let timeout_ms = dial.deadline.millis_since(now.mono).max(1);
                 self.handshake_dialled(id, serial, stream, dial.hosts.clone(), timeout_ms);
-            } else if let Some(user) = self.stranger_at(stream.peer_addr().unwrap_or(to)) {
+            } else if let Some(user) = self.stranger_behind(&stream) {
                 let why = format!("the port belongs to user {user}, who runs no member on this host");
                 warn_throttled(&mut self.refusal_throttle, now, "RK3001", || {
                     format!(
@@ -348,10 +347,9 @@ impl Peers {
         }
     }
 
-    /// The local user who listens at `at`, if that user may not act as a member. With SASL, the login decides.
-    fn stranger_at(&mut self, at: SocketAddr) -> Option<u32> {
-        let is_checked = self.guard.is_none() && !self.allowlist.is_in_networks(at.ip()) && is_local(at.ip());
-        self.local_users.as_mut().filter(|_| is_checked)?.stranger_at(at, &self.allowlist)
+    /// The local user whom `stream` has reached, if that user may not act as a member. With SASL, the login decides.
+    fn stranger_behind(&mut self, stream: &TcpStream) -> Option<u32> {
+        self.local_users.as_mut().filter(|_| self.guard.is_none())?.stranger_behind(stream, &self.allowlist)
     }
 
     /// Opens the link. The replica will get `Connected`.

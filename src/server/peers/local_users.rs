@@ -4,6 +4,8 @@
 //! Members on one machine may run as different users, as during a migration from Apache. So the first user that is seen
 //! listening on a member's election port counts as a member's user. Anybody can bind that port once the member has
 //! stopped, so a later user does not count.
+//!
+//! With DNAT, the two sockets of a connection have different addresses for its called end.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -14,6 +16,7 @@ use ringkeeper_sys::socket::has_ended;
 use ringkeeper_sys::socket_owner;
 use ringkeeper_wire::base::{ServerId, limits};
 use ringkeeper_wire::codec::vote::Preamble;
+use socket2::{Domain, Socket, Type};
 
 use super::allowlist::{Allowlist, Incoming, Standing};
 use super::routes;
@@ -73,8 +76,12 @@ impl LocalUsers {
     /// The standing of a caller from a local address.
     pub(super) fn standing_of(&mut self, incoming: &Incoming, allowlist: &Allowlist) -> Standing {
         let Ok(to) = incoming.stream.local_addr() else { return Standing::Unknown };
-        self.note_listeners(allowlist);
-        match socket_owner::of_caller(incoming.from, to).map(|user| self.trust_in(user)) {
+        let dialled = socket_owner::dialled(&incoming.stream).unwrap_or(to);
+        self.note_listeners(
+            allowlist,
+            (dialled.ip().to_canonical(), dialled.port()) != (to.ip().to_canonical(), to.port()),
+        );
+        match socket_owner::of_caller(incoming.from, dialled).map(|user| self.trust_in(user)) {
             Some(Some(Trust::Own)) => Standing::AnyServer,
             // A sidecar hides the caller's address, which may be in one of these networks.
             Some(Some(Trust::Sidecar)) if allowlist.has_networks() => Standing::AnyServer,
@@ -86,19 +93,28 @@ impl LocalUsers {
         }
     }
 
-    /// The user who listens at the local address `at`, if that user may not act as a member.
-    pub(super) fn stranger_at(&mut self, at: SocketAddr, allowlist: &Allowlist) -> Option<u32> {
-        self.note_listeners(allowlist);
+    /// The local user whom this outgoing connection has reached, if that user may not act as a member.
+    pub(super) fn stranger_behind(&mut self, stream: &TcpStream, allowlist: &Allowlist) -> Option<u32> {
+        let is_exempt = |at: &SocketAddr| allowlist.is_in_networks(at.ip());
+        let dialled = stream.peer_addr().ok().filter(|at| !is_exempt(at))?;
+        let arrival = socket_owner::arrival(stream);
+        let at = Some(arrival.unwrap_or(dialled)).filter(|at| is_local(at.ip()) && !is_exempt(at))?;
+        self.note_listeners(allowlist, arrival.is_some());
         socket_owner::of_listener(at).filter(|user| self.trust_in(*user).is_none())
     }
 
-    fn note_listeners(&mut self, allowlist: &Allowlist) {
+    /// If this machine `has_dnat`, only a connection shows where a listed address leads.
+    fn note_listeners(&mut self, allowlist: &Allowlist, has_dnat: bool) {
         for (id, mut at) in allowlist.election_ports() {
             // A connection to the wildcard address goes to the loopback address.
             if at.ip().is_unspecified() {
                 at.set_ip(if at.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
             }
-            if !self.first_listeners.contains_key(&id) && is_local(at.ip()) {
+            if self.first_listeners.contains_key(&id) {
+                continue;
+            }
+            let at = has_dnat.then(|| follow_dnat(at)).flatten().unwrap_or(at);
+            if is_local(at.ip()) {
                 self.first_listeners.extend(socket_owner::of_listener(at).map(|user| (id, user)));
             }
         }
@@ -115,6 +131,15 @@ impl LocalUsers {
             (is_service || self.first_listeners.values().any(|it| *it == user)).then_some(Trust::Member)
         }
     }
+}
+
+/// The local address to which DNAT leads `at`. Does not wait: within a machine, `connect` completes the handshake.
+fn follow_dnat(at: SocketAddr) -> Option<SocketAddr> {
+    let socket = Socket::new(Domain::for_address(at), Type::STREAM, None).ok()?;
+    socket.set_nonblocking(true).ok()?;
+    let _ = socket.connect(&at.into());
+    socket.peer_addr().ok()?;
+    socket_owner::arrival(&socket.into())
 }
 
 /// Whether a caller has hung up without a vote or a request. Its socket has no owner any more, but members do this too:
