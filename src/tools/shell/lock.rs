@@ -47,6 +47,10 @@ pub(crate) struct Claim {
     /// Name the lock znode exactly as this library does [default: a name that Curator, kazoo and the Go client all see]
     #[arg(long, value_enum, value_name = "LIBRARY")]
     like: Option<Library>,
+    /// Release the lock when the program exits by itself, and let the processes that it has started run on [default: wait
+    /// until they have exited too]
+    #[arg(long)]
+    leave_daemons: bool,
     /// The program to run; gets RINGKEEPER_PATH and RINGKEEPER_FENCE (the fencing token) in its environment
     #[arg(last = true, required = true)]
     program: Vec<String>,
@@ -265,7 +269,8 @@ impl<'a> Contender<'a> {
             }
         };
         let variables = [("RINGKEEPER_PATH", own_path), ("RINGKEEPER_FENCE", &fencing_token)];
-        let mut job = Job::start(&self.claim.program, &variables, deadlines(confirmed_check_sent_at))?;
+        let mut job =
+            Job::start(&self.claim.program, &variables, deadlines(confirmed_check_sent_at), self.claim.leave_daemons)?;
         // The check in flight, and when it was sent.
         let mut check_in_flight = None;
         let why = loop {

@@ -2,6 +2,7 @@
 //! So the job is exactly the guard's descendants, and it has ended when the guard has no child.
 
 use std::collections::HashSet;
+use std::ffi::CString;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitCode, ExitStatus};
@@ -26,7 +27,7 @@ const LEFTOVER_NOTE_MS: u64 = 2000;
 enum Event {
     Order(Order),
     OrdersEnded,
-    ProgramExited { code: u8 },
+    ProgramEnded(ExitStatus),
     NoChildren,
 }
 
@@ -39,6 +40,8 @@ pub fn run_as_guard() -> Option<ExitCode> {
 }
 
 fn guard(mut shell: UnixStream) -> std::io::Result<()> {
+    // The kernel has named this process after its path, `exe`.
+    let _ = rustix::thread::set_name(&CString::new(GUARD_NAME)?);
     // A service manager signals every process of a service. Only the shell decides what a signal means.
     let _signal_guard = SignalGuard::all();
     set_child_subreaper(Some(getpid()))?;
@@ -77,7 +80,7 @@ fn reap(program: Pid, events: &Sender<Event>) {
     loop {
         match wait(WaitOptions::empty()) {
             Ok(Some((pid, status))) if pid == program => {
-                let _ = events.send(Event::ProgramExited { code: exit_code_of(ExitStatus::from_raw(status.as_raw())) });
+                let _ = events.send(Event::ProgramEnded(ExitStatus::from_raw(status.as_raw())));
             }
             Ok(_) | Err(Errno::INTR) => {}
             Err(_) => return drop(events.send(Event::NoChildren)),
@@ -128,7 +131,18 @@ impl Supervision<'_> {
                     signal.and_then(Signal::from_named_raw).into_iter().for_each(|signal| self.signal(signal));
                 }
                 Ok(Event::OrdersEnded) => self.stop(now),
-                Ok(Event::ProgramExited { code }) => self.exit = Some((code, now)),
+                Ok(Event::ProgramEnded(status)) => {
+                    self.exit = Some((exit_code_of(status), now));
+                    // A script that was killed may have left its current command at work.
+                    if status.code().is_some() {
+                        send(self.shell, &Report::ProgramExited);
+                    }
+                }
+                Ok(Event::Order(Order::LeaveDaemons)) => {
+                    if let (Some((code, _)), None) = (self.exit, self.kill_at) {
+                        return Ending::Exited { code };
+                    }
+                }
                 Ok(Event::NoChildren) => {
                     return match self.exit {
                         Some((code, _)) if !self.is_overdue => Ending::Exited { code },
@@ -186,7 +200,9 @@ impl Supervision<'_> {
         if !std::mem::replace(&mut self.has_named_leftovers, true)
             && let Some(pid) = processes::descendants().first()
         {
-            let line = format!("The program has exited. Waiting for the processes that it started, such as {pid}.");
+            let line = format!(
+                "The program has exited. Waiting for the processes that it started, such as {pid}. See --leave-daemons."
+            );
             send(self.shell, &Report::Note(line));
         }
     }

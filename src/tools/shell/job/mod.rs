@@ -9,11 +9,13 @@
 //! ```
 //!
 //! The guard kills the job when the orders end, whether the shell has closed them or has died. If the guard dies
-//! instead, the shell inherits the job's processes, and kills them.
+//! instead, the shell inherits the job's processes, and kills them. Both signal single processes, and never a process
+//! group, which may include the other commands of the user's pipeline.
 
 mod guard;
 mod processes;
 
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
@@ -67,13 +69,17 @@ enum Order {
     Interrupt {
         signal: Option<i32>,
     },
+    /// The answer to [`Report::ProgramExited`] that ends the job, and lets its remaining processes run.
+    LeaveDaemons,
 }
 
 #[derive(Serialize, Deserialize)]
 enum Report {
     /// A line for the user. The guard has no terminal.
     Note(String),
-    /// The last report. No process of the job remains.
+    /// The program has exited, and was not killed by a signal.
+    ProgramExited,
+    /// The last report. No process of the job remains, unless the shell has ordered otherwise.
     Ended(Ending),
 }
 
@@ -84,7 +90,7 @@ enum Ending {
     Overdue,
 }
 
-/// How a job has ended. None of its processes remains.
+/// How a job has ended.
 pub(super) enum End {
     /// The result of the program.
     Program(Outcome),
@@ -100,6 +106,7 @@ pub(super) struct Job {
     reports: Receiver<Report>,
     signals: SignalsInfo<WithRawSiginfo>,
     is_at_terminal: bool,
+    leaves_daemons: bool,
     /// The children that the shell had before the job, which are not part of it.
     earlier_children: Vec<Pid>,
     /// The shell has received SIGINT, SIGTERM or SIGHUP while the job ran.
@@ -107,10 +114,17 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn start(program: &[String], variables: &[(&str, &str)], deadlines: Deadlines) -> Outcome<Job> {
+    /// If it `leaves_daemons`, the job ends when the program exits by itself.
+    pub(super) fn start(
+        program: &[String],
+        variables: &[(&str, &str)],
+        deadlines: Deadlines,
+        leaves_daemons: bool,
+    ) -> Outcome<Job> {
         let signals = signals::with_senders()?;
         signals::check()?;
-        let is_at_terminal = io::stdin().is_terminal();
+        // A program whose input is redirected can still ask for a password on `/dev/tty`.
+        let is_at_terminal = io::stdin().is_terminal() || File::open("/dev/tty").is_ok();
         if !is_at_terminal {
             // SIGTSTP would suspend only the shell, and the job would then be stopped at its deadlines.
             signals::ignore_sigtstp();
@@ -136,6 +150,7 @@ impl Job {
             reports,
             signals,
             is_at_terminal,
+            leaves_daemons,
             earlier_children,
             user_asked_to_stop: false,
         })
@@ -145,17 +160,27 @@ impl Job {
         send(&mut self.orders, &Order::Extend(deadlines));
     }
 
-    /// Forwards the shell's signals to the job. Returns its end once all of its processes have exited.
+    /// Forwards the shell's signals to the job. Returns its end, if it has ended.
     pub(super) fn poll(&mut self) -> Option<End> {
+        // Look at the signals after the report, so that an exit because of Ctrl-C is known as such.
+        let report = self.reports.try_recv();
         for signal in self.signals.pending() {
             self.user_asked_to_stop = true;
             let is_ctrl_c = self.is_at_terminal && signal.si_signo == libc::SIGINT && signal.si_code == libc::SI_KERNEL;
             send(&mut self.orders, &Order::Interrupt { signal: (!is_ctrl_c).then_some(signal.si_signo) });
         }
-        let outcome = match self.reports.try_recv() {
+        let outcome = match report {
             Err(TryRecvError::Empty) => return None,
             Ok(Report::Note(line)) => {
                 note(&line);
+                return None;
+            }
+            Ok(Report::ProgramExited) => {
+                if self.leaves_daemons && !self.user_asked_to_stop {
+                    // Otherwise the daemons would become the shell's children when the guard exits.
+                    let _ = set_child_subreaper(None);
+                    send(&mut self.orders, &Order::LeaveDaemons);
+                }
                 return None;
             }
             Ok(Report::Ended(Ending::Overdue)) => return Some(End::Overdue),
