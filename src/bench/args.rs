@@ -17,6 +17,8 @@ use super::system;
 
 /// A sweep has many steps and gives no verdict, so each step gets few rounds.
 const SWEEP_ROUNDS: &str = "3";
+/// Fits the default `maxClientCnxns` of 60, and leaves some connections for other local clients.
+pub(crate) const DEFAULT_CONNECTIONS: usize = 50;
 const RARE: &str = "Rarely used";
 
 /// The requests that the server gets.
@@ -118,13 +120,14 @@ Examples, for a server on this machine with default settings:
 To compare servers or runs, use --against, --save, --baseline and --compare. To draw latency against load, use --sweep and --plot.
 `ringkeeper help bench` has examples, and explains the verdict.
 
-By default a server accepts 60 connections per address, so a run without --connections falls back to 50. More connections,
-and --beside connect-storm, need maxClientCnxns=0. For TLS, pass --trust-store and --key-store.
+By default a server accepts 60 connections per address, so a run has at most 50 unless you ask for more. More connections,
+and --beside connect-storm, need a higher maxClientCnxns. For TLS, pass --trust-store and --key-store.
 
 A run creates its own znode /bench-* and deletes it at the end, also after Ctrl-C. The exit code is 1 if any request failed, was answered
 out of order or not at all, or if any connection was lost.
 
-The clickhouse-* workloads follow ClickHouse's tests/stress/keeper: values of 0 to 162 bytes, 640 connections.
+The clickhouse-* workloads follow ClickHouse's tests/stress/keeper: values of 0 to 162 bytes. ClickHouse runs them with
+--connections 640.
 --keeper-bench reads a configuration of ClickHouse's keeper-bench. Paths are relative to the run's znode. `concurrency` is
 the number of connections or, if the file sets `sessions`, the total number of requests in flight.
 Flags override the values of a workload or file.
@@ -148,7 +151,7 @@ pub struct BenchCommand {
     /// spread over the servers [default: RINGKEEPER_SERVER, or 127.0.0.1:2181]
     #[arg(long, short = 's', value_name = "HOST:PORT")]
     pub(crate) server: Option<String>,
-    /// Number of connections, each with its own session [default: 128, or 50 if the server accepts fewer]
+    /// Number of connections, each with its own session [default: 50]
     #[arg(long, short = 'c', value_name = "N")]
     pub(crate) connections: Option<usize>,
     /// Requests in flight per connection [default: 1]
@@ -408,7 +411,7 @@ impl BenchCommand {
     }
 
     pub(crate) fn connections(&self) -> usize {
-        self.connections.unwrap_or(128)
+        self.connections.unwrap_or(DEFAULT_CONNECTIONS.max(self.threads))
     }
 
     pub(crate) fn outstanding(&self) -> usize {

@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::endpoint::{self, Endpoint};
+use super::abandoned::Servers;
 use super::measure::create_all;
 use super::session::{self, Opened, Session};
-use super::{Beside, Run, plan, system, wire};
+use super::{Beside, Run, endpoint, plan, system, wire};
 
 /// The most connections that a disturbance has.
 pub(crate) const CONNECTIONS_MAX: usize = STORM_CLIENTS + 1;
@@ -30,7 +30,7 @@ const UNREAD_REPLIES: i32 = 64;
 /// A disturbance that is ready to start: its znodes have been created.
 pub(crate) struct Disturbance {
     what: Beside,
-    servers: Vec<Endpoint>,
+    servers: Servers,
     path: String,
     cpu: Option<usize>,
 }
@@ -91,14 +91,15 @@ impl Disturbance {
         };
         sleep_until(begin);
         let mut report = DisturbanceReport { what, times: 0, slowest: Duration::ZERO, cpu: 0.0 };
-        // The session opens only now, because it could expire during the warm-up.
-        let mut session = Session::open(&self.servers, 30_000)?;
+        // The session opens with its first request, because it would expire while it is idle.
+        let mut session = None;
         let data = plan::value(BIG_BYTES);
-        // Keeps the unread connection open until the end.
+        // Keeps the unread connection open until the next one replaces it.
         let mut unread_connection = None;
         let period = self.period();
         let mut due = begin;
         while due < end && !stop.load(Ordering::Relaxed) {
+            drop(unread_connection.take());
             let start = Instant::now();
             match self.what {
                 Beside::ConnectStorm => self.storm()?,
@@ -118,7 +119,7 @@ impl Disturbance {
         }
         report.cpu = system::thread_cpu_seconds(system::thread_id())? / begin.elapsed().as_secs_f64();
         drop(unread_connection);
-        session.close()?;
+        session.map(Session::close).transpose()?;
         Ok(report)
     }
 
@@ -127,13 +128,21 @@ impl Disturbance {
             Beside::ConnectStorm => Duration::from_secs(1),
             Beside::BigWrites => Duration::from_millis(250),
             Beside::BigList => Duration::from_millis(100),
-            // Runs only once, because the connection stays stalled. A day is longer than any run.
-            Beside::SilentReader => Duration::from_secs(86_400),
+            // The server hears nothing from a stalled connection, so its session would expire in a long run.
+            Beside::SilentReader => Duration::from_secs(10),
         }
     }
 
     /// Sends one request, and fails unless it succeeds.
-    fn call_expecting_success(&self, session: &mut Session, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<(), String> {
+    fn call_expecting_success(
+        &self,
+        session: &mut Option<Session>,
+        encode: impl Fn(i32, &mut Vec<u8>),
+    ) -> Result<(), String> {
+        let session = match session {
+            Some(session) => session,
+            None => session.insert(Session::open(&self.servers, 30_000)?),
+        };
         match session.call(encode)? {
             (0, _) => Ok(()),
             (err, _) => Err(wire::error_name(err).into()),
@@ -146,7 +155,8 @@ impl Disturbance {
 
     fn request_without_reading(&self) -> Result<Opened, String> {
         use std::io::Write;
-        let mut opened = session::open_batch(&self.servers, 0, 1, 30_000)?.remove(0);
+        // With `Servers` of its own, the session is closed as soon as it is dropped.
+        let mut opened = session::open_batch(&Servers::new(self.servers.to_vec()), 0, 1, 30_000)?.remove(0);
         let mut requests = Vec::new();
         for xid in 1..=UNREAD_REPLIES {
             wire::read(&mut requests, xid, wire::op::GET_DATA, &self.path, false);

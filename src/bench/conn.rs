@@ -8,10 +8,10 @@ use std::io::{ErrorKind, Read, Write};
 
 use super::mix::ConnState;
 use super::plan::{Plan, RequestInfo};
+use super::session::Opened;
 use super::tally::Tally;
 use super::wire;
 use mio::{Interest, Registry, Token};
-use ringkeeper_client::Stream;
 use ringkeeper_wire::base::SplitMix64;
 
 /// A request in flight.
@@ -24,7 +24,7 @@ struct Pending {
 }
 
 pub(crate) struct Conn {
-    stream: Stream,
+    session: Opened,
     token: Token,
     /// The workload's state for this connection, such as the znodes that it has created.
     workload_state: ConnState,
@@ -55,10 +55,8 @@ fn xid_after(xid: i32) -> i32 {
 }
 
 impl Conn {
-    /// Takes over a connection whose handshake is done. `timeout_ms` is the session's.
-    pub(crate) fn new(stream: Stream, timeout_ms: u32, id: u32, outstanding: usize, plan: &Plan) -> Conn {
+    pub(crate) fn new(session: Opened, id: u32, outstanding: usize, plan: &Plan) -> Conn {
         Conn {
-            stream,
             token: Token(0),
             workload_state: plan.new_conn_state(id),
             next_xid: 1,
@@ -71,13 +69,14 @@ impl Conn {
             wants_writable: false,
             partial_frame: Vec::with_capacity(4096),
             last_flush_ns: 0,
-            ping_after_idle_ns: u64::from(timeout_ms) * 1_000_000 / 3,
+            ping_after_idle_ns: u64::from(session.timeout_ms) * 1_000_000 / 3,
+            session,
         }
     }
 
     pub(crate) fn register(&mut self, registry: &Registry, token: Token) -> Result<(), String> {
         self.token = token;
-        self.stream.register(registry, token).map_err(|e| e.to_string())
+        self.session.stream.register(registry, token).map_err(|e| e.to_string())
     }
 
     pub(crate) fn in_flight(&self) -> usize {
@@ -103,7 +102,7 @@ impl Conn {
     pub(crate) fn flush(&mut self, registry: &Registry, now: u64) -> Result<(), String> {
         self.last_flush_ns = now;
         while self.written < self.out.len() {
-            match self.stream.write(&self.out[self.written..]) {
+            match self.session.stream.write(&self.out[self.written..]) {
                 Ok(0) => return Err("lost a connection while writing: the socket accepted 0 bytes".into()),
                 Ok(count) => self.written += count,
                 Err(e) if e.kind() == ErrorKind::WouldBlock => {
@@ -127,7 +126,7 @@ impl Conn {
     }
 
     fn set_interest(&mut self, registry: &Registry, interest: Interest) -> Result<(), String> {
-        self.stream.reregister(registry, self.token, interest).map_err(|e| e.to_string())
+        self.session.stream.reregister(registry, self.token, interest).map_err(|e| e.to_string())
     }
 
     pub(crate) fn has_unwritten(&self) -> bool {
@@ -162,7 +161,7 @@ impl Conn {
             }
             inbuf[..partial_bytes].copy_from_slice(&self.partial_frame);
             self.partial_frame.clear();
-            let (read_bytes, drained) = match self.stream.read(&mut inbuf[partial_bytes..]) {
+            let (read_bytes, drained) = match self.session.stream.read(&mut inbuf[partial_bytes..]) {
                 Ok(0) => return Err("the server closed a connection".into()),
                 // A short read has emptied the socket. The poller reports later bytes again.
                 Ok(count) => (count, partial_bytes + count < inbuf.len() && !until_empty),
@@ -222,11 +221,9 @@ impl Conn {
         Ok(at)
     }
 
-    /// Ends the session as a client does; the server need not wait for its timeout.
-    pub(crate) fn close(mut self, registry: &Registry) {
-        wire::header_only(&mut self.out, self.next_xid, wire::op::CLOSE_SESSION);
-        // The measurement is over, so an error no longer matters.
-        let _ = self.flush(registry, self.last_flush_ns);
+    /// The session, if no request or reply is under way.
+    pub(crate) fn into_idle(self) -> Option<Opened> {
+        (self.in_flight == 0 && !self.has_unwritten() && self.partial_frame.is_empty()).then_some(self.session)
     }
 }
 

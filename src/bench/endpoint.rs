@@ -3,7 +3,6 @@
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringkeeper_auth::tls::{Client, Session};
@@ -12,6 +11,7 @@ use ringkeeper_wire::base::PeerAddress;
 use socket2::{Domain, Socket, Type};
 
 use super::Run;
+use super::abandoned::Servers;
 
 /// The maximum number of connections from one loopback address. An address has about 28,000 ephemeral ports.
 const CONNECTIONS_PER_SOURCE: usize = 20_000;
@@ -26,7 +26,7 @@ pub(crate) struct Endpoint {
     pub login: Option<Login>,
 }
 
-pub(crate) fn resolve(args: &Run) -> Result<Vec<Endpoint>, String> {
+pub(crate) fn resolve(args: &Run) -> Result<Servers, String> {
     let Options { servers, tls, login, .. } = args.client_options()?;
     resolve_all(&servers, tls.as_ref(), login.as_ref()).map_err(|why| format!("--server {why}"))
 }
@@ -35,41 +35,19 @@ pub(crate) fn resolve_all(
     servers: &[PeerAddress],
     tls: Option<&Client>,
     login: Option<&Login>,
-) -> Result<Vec<Endpoint>, String> {
+) -> Result<Servers, String> {
     let one = |server: &PeerAddress| {
         let mut found = (&*server.host, server.port).to_socket_addrs().map_err(|e| format!("`{server}`: {e}"))?;
         let address = found.next().ok_or(format!("`{server}`: no address"))?;
         Ok(Endpoint { address, host: server.host.clone(), tls: tls.cloned(), login: login.cloned() })
     };
-    servers.iter().map(one).collect()
+    servers.iter().map(one).collect::<Result<_, _>>().map(Servers::new)
 }
-
-/// Why a session was not opened.
-#[derive(Debug)]
-pub(crate) struct OpenError {
-    pub why: String,
-    /// Whether the server seems to have reached its connection limit.
-    pub is_at_limit: bool,
-}
-
-impl From<String> for OpenError {
-    fn from(why: String) -> OpenError {
-        OpenError { why, is_at_limit: false }
-    }
-}
-
-impl From<OpenError> for String {
-    fn from(error: OpenError) -> String {
-        error.why
-    }
-}
-
-pub(crate) static ANY_SESSION_GRANTED: AtomicBool = AtomicBool::new(false);
 
 impl Endpoint {
-    /// Connects and writes the `first` bytes. [`Stream::finish_handshake`] must follow. `number` is the index of this
+    /// Connects and writes the `first` bytes. [`Endpoint::finish_tls`] must follow. `number` is the index of this
     /// connection in the benchmark run. `timeout` applies to connecting and to every later read.
-    pub(crate) fn connect_and_send(&self, number: usize, timeout: Duration, first: &[u8]) -> Result<Stream, OpenError> {
+    pub(crate) fn connect_and_send(&self, number: usize, timeout: Duration, first: &[u8]) -> Result<Stream, String> {
         let socket = connect(self.address, number, timeout).map_err(|e| self.connect_error(&e))?;
         socket.set_nodelay(true).map_err(|e| e.to_string())?;
         socket.set_read_timeout(Some(timeout)).map_err(|e| e.to_string())?;
@@ -79,26 +57,37 @@ impl Endpoint {
         Ok(stream)
     }
 
+    /// Completes the TLS handshake, if there is one.
+    pub(crate) fn finish_tls(&self, stream: &mut Stream) -> Result<(), String> {
+        stream.finish_handshake(self.address, &self.host).map_err(|outage| match outage.cause {
+            Cause::TlsUnanswered => self.closed_in_handshake(),
+            _ => outage.to_string(),
+        })
+    }
+
     /// A server at its limit accepts a connection and closes it at once. If that happens before `connect` returns,
     /// Linux reports a reset or a broken pipe.
-    pub(crate) fn connect_error(&self, error: &io::Error) -> OpenError {
+    pub(crate) fn connect_error(&self, error: &io::Error) -> String {
         match error.kind() {
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => self.handshake_error(error),
-            _ => format!("cannot connect to {self}: {error}").into(),
+            _ => format!("cannot connect to {self}: {error}"),
         }
     }
 
-    /// The error for a failed handshake. If the server closed the connection although earlier handshakes succeeded, the
-    /// cause is taken to be its connection limit.
-    pub(crate) fn handshake_error(&self, error: &io::Error) -> OpenError {
-        let is_at_limit = Cause::of(error) == Cause::Closed && ANY_SESSION_GRANTED.load(Ordering::Relaxed);
-        let why = match is_at_limit {
-            true => {
-                format!("{self} takes no more connections: raise its maxClientCnxns, or give fewer --connections")
-            }
-            false => format!("handshake with {self}: {error}"),
-        };
-        OpenError { why, is_at_limit }
+    pub(crate) fn handshake_error(&self, error: &io::Error) -> String {
+        match Cause::of(error) {
+            Cause::Closed => self.closed_in_handshake(),
+            _ => format!("handshake with {self}: {error}"),
+        }
+    }
+
+    /// A server does not say why it closes a connection.
+    fn closed_in_handshake(&self) -> String {
+        let tls = if self.tls.is_some() { "with" } else { "without" };
+        format!(
+            "{self} closed the connection in the handshake. If that port serves clients {tls} TLS, the server takes no \
+             more connections: raise its maxClientCnxns, or give fewer --connections"
+        )
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::endpoint::{self, Endpoint};
 use super::session::ANSWER_TIMEOUT;
-use super::{Measure, Run, report, system};
+use super::{Measure, Run, interrupt, report, system};
 
 /// The state that all clients share.
 #[derive(Default)]
@@ -68,7 +68,7 @@ fn run_client(server: &Endpoint, cpu: Option<usize>, progress: &Progress) -> Res
     }
     while !progress.is_over.load(Relaxed) {
         let mut stream = server.connect_and_send(0, ANSWER_TIMEOUT, b"ruok")?;
-        stream.finish_handshake(server.address, &server.host).map_err(|why| why.to_string())?;
+        server.finish_tls(&mut stream)?;
         if stream.read_to_end(&mut Vec::new()).map_err(|e| format!("TLS with {server}: {e}"))? == 0 {
             return Err(format!("{server} closed a connection without an answer"));
         }
@@ -78,10 +78,10 @@ fn run_client(server: &Endpoint, cpu: Option<usize>, progress: &Progress) -> Res
     Ok(())
 }
 
-/// Takes a sample when `time` has passed, or when a client has failed.
+/// Takes a sample when `time` has passed, when a client has failed, or after Ctrl-C.
 fn sample_after(time: Duration, args: &Run, progress: &Progress) -> Result<Sample, String> {
     let start = Instant::now();
-    while start.elapsed() < time && !progress.is_over.load(Relaxed) {
+    while start.elapsed() < time && !progress.is_over.load(Relaxed) && !interrupt::is_requested() {
         std::thread::sleep(time.saturating_sub(start.elapsed()).min(Duration::from_millis(200)));
     }
     Ok(Sample {
@@ -98,6 +98,7 @@ fn results_json(args: &Run, name: &str, first: &Sample, last: &Sample) -> Result
     let resumed = last.resumed - first.resumed;
     let count = last.full - first.full + resumed;
     if count == 0 {
+        interrupt::check()?;
         return Err("no handshake was completed within --duration".into());
     }
     let mut value = json!({

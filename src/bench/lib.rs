@@ -13,6 +13,7 @@
 //! mix         weighted mixes: ClickHouse's, and keeper-bench's files
 //! applications  clients that behave as real applications do
 //! session     blocking housekeeping: prepare, clean up, open many sessions
+//! abandoned   closes the sessions that an error has left open
 //! conn        one connection under load
 //! load        the load threads, in a closed or an open loop
 //! pauses      when the generator of an open loop did not run
@@ -41,6 +42,7 @@
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+mod abandoned;
 pub mod answers;
 mod applications;
 mod args;
@@ -65,16 +67,12 @@ mod targets;
 mod watches;
 pub mod wire;
 
-use ringkeeper_sys::errln;
 use serde_json::Value;
 
 pub use args::BenchCommand;
 use args::{Beside, Measure, Run, Workload};
 use mix::Mix;
 use plan::{Plan, Templates};
-
-/// A number of connections that fits the default `maxClientCnxns` of 60, and leaves some for other local clients.
-const FALLBACK_CONNECTIONS: usize = 50;
 
 /// How long a server may still count a closed connection towards its limit.
 const CLOSE_DELAY: std::time::Duration = std::time::Duration::from_millis(300);
@@ -87,8 +85,6 @@ pub fn run_command(mut args: BenchCommand, on_roots: impl FnOnce(Vec<(String, St
         return compare::saved_runs(&args, files);
     }
     let baseline = compare::take_baseline(&mut args)?;
-    // If the user has not given `--connections`, the benchmark run may fall back to fewer than the default.
-    let may_use_fewer = args.connections.is_none();
     args.connections = args.connections.or(args.application.connections());
     let mix = args.read_mix()?;
     if let Some(spec) = &mix {
@@ -115,13 +111,8 @@ pub fn run_command(mut args: BenchCommand, on_roots: impl FnOnce(Vec<(String, St
     }
     let mut args = Run { login: args.login_args.read()?, args, mix, round: 0 };
     match args.measure {
-        None if args.compare.uses_rounds() => compare::run(args, baseline, may_use_fewer),
-        None => {
-            if may_use_fewer {
-                fit_connections(std::slice::from_mut(&mut args))?;
-            }
-            load_and_report(&args)
-        }
+        None if args.compare.uses_rounds() => compare::run(args, baseline),
+        None => load_and_report(&args),
         Some(Measure::IdleSessions) => measure::idle_sessions(&args),
         Some(Measure::Watchers) => watches::watchers(&args),
         Some(Measure::Watches) => watches::watches(&args),
@@ -134,39 +125,6 @@ pub fn run_command(mut args: BenchCommand, on_roots: impl FnOnce(Vec<(String, St
             load_and_report(&args)
         }
     }
-}
-
-/// Falls back to fewer connections in all `runs`, if the servers of any of them accept too few.
-fn fit_connections(runs: &mut [Run]) -> Result<(), String> {
-    let wanted = runs[0].connections();
-    for args in runs.iter().filter(|_| wanted > FALLBACK_CONNECTIONS) {
-        if !accepts_all_connections(args)? {
-            errln!(
-                "bench: the server's maxClientCnxns is too low for {wanted} connections; using {FALLBACK_CONNECTIONS}"
-            );
-            // By default a server does not tell its limit, so only a refusal reveals it.
-            args.progress(&format!(
-                "`ringkeeper status` may warn of this refusal for a minute; --connections {FALLBACK_CONNECTIONS} avoids it"
-            ));
-            runs.iter_mut().for_each(|run| run.args.connections = Some(FALLBACK_CONNECTIONS));
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Whether the servers accept as many connections as the benchmark run needs. Tested before any znode is created.
-fn accepts_all_connections(args: &Run) -> Result<bool, String> {
-    let servers = endpoint::resolve(args)?;
-    // This session shows that the server is up, and takes the slot that the setup session will need.
-    let first = session::Session::open(&servers, args.session_timeout_ms())?;
-    let fits = match session::open_many(&servers, args.connections(), args.session_timeout_ms(), |_| {}) {
-        Err(error) if error.is_at_limit => false,
-        opened => session::close_all(opened?).map(|()| true)?,
-    };
-    first.close()?;
-    std::thread::sleep(CLOSE_DELAY);
-    Ok(fits)
 }
 
 fn load_and_report(args: &Run) -> Result<(), String> {

@@ -51,7 +51,7 @@ struct Task {
     seed: u64,
     /// The count of replies for the progress line.
     answered: Arc<AtomicU64>,
-    /// Set by the main thread to end the benchmark run early.
+    /// Set after a failure, to end the benchmark run early.
     stop: Arc<AtomicBool>,
     cpu_time: Arc<ThreadCpuTime>,
 }
@@ -96,7 +96,7 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
     let mut conns: Vec<Vec<Conn>> = (0..args.threads).map(|_| Vec::new()).collect();
     for (id, one) in opened.into_iter().enumerate() {
         let one = if args.requests.linearizable { session::linearize(one)? } else { one };
-        let conn = Conn::new(one.stream, one.timeout_ms, id as u32, args.outstanding(), &plan);
+        let conn = Conn::new(one, id as u32, args.outstanding(), &plan);
         conns[id % args.threads].push(conn);
     }
     let (period_start_ns, period_end_ns) =
@@ -129,6 +129,7 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
         let mut tally = Tally::new(period_start_ns, period_end_ns, by);
         threads.push(std::thread::spawn(move || {
             let outcome = run_load_thread(conns, &task, &mut tally);
+            task.stop.fetch_or(outcome.is_err(), Ordering::Relaxed);
             task.cpu_time.at_exit.get_or_init(|| task.cpu_time.seconds());
             outcome.map(|()| tally)
         }));
@@ -137,7 +138,7 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
     let beside = disturbance.map(|disturbance| disturbance.start(period.0, period.1, stop.clone()));
     let samples = supervise(args, run_start, &threads, &cpu_times, &answered);
     // If sampling has failed, for example because of a wrong pid, stop the load threads early.
-    stop.store(samples.is_err(), Ordering::Relaxed);
+    stop.fetch_or(samples.is_err(), Ordering::Relaxed);
     let mut total = Tally::new(period_start_ns, period_end_ns, by);
     let tallies: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();
     stop.store(true, Ordering::Relaxed);
@@ -339,9 +340,8 @@ fn drain(
             }
         }
     }
-    for conn in conns {
-        conn.close(poll.registry());
-    }
+    // The measurement is over, so an error no longer matters.
+    let _ = session::close_all(conns.into_iter().filter_map(Conn::into_idle).collect());
     Ok(())
 }
 

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::endpoint::{self, Endpoint};
+use super::abandoned::Servers;
 use super::plan::{self, Plan};
 use super::session::{self, Opened, Session};
-use super::{Run, Workload, interrupt, report, system, wire};
+use super::{Run, Workload, endpoint, interrupt, report, system, wire};
 
 /// Creates the benchmark run's root znode, and returns the session for further setup.
 pub(crate) fn create_root(args: &Run, root: &str) -> Result<Session, String> {
@@ -120,7 +120,7 @@ fn check_created(path: &str, err: i32) -> Result<(), String> {
 }
 
 /// Opens `--connections` sessions, and prints the progress.
-pub(crate) fn open_sessions(args: &Run, servers: &[Endpoint]) -> Result<Vec<Opened>, String> {
+pub(crate) fn open_sessions(args: &Run, servers: &Servers) -> Result<Vec<Opened>, String> {
     let mut reported_at = Instant::now();
     session::open_many(servers, args.connections(), 60_000, |count| {
         if reported_at.elapsed() >= Duration::from_secs(2) {
@@ -128,7 +128,6 @@ pub(crate) fn open_sessions(args: &Run, servers: &[Endpoint]) -> Result<Vec<Open
             args.progress(&format!("{count} of {} sessions open", args.connections()));
         }
     })
-    .map_err(String::from)
 }
 
 pub(crate) fn require_server_pids(args: &Run) -> Result<&[u32], String> {
@@ -240,8 +239,7 @@ fn fill_root(
 
 /// Measures the time until the server grants a session and answers a read.
 pub(crate) fn first_read(args: &Run) -> Result<(), String> {
-    let server = &endpoint::resolve(args)?[0];
-    let took = session::wait_until_served(server, Duration::from_secs(300))?;
+    let took = session::wait_until_served(&endpoint::resolve(args)?, Duration::from_secs(300))?;
     report::print_measure(args, json!({ "measure": "first-read", "ms": took.as_secs_f64() * 1e3 }));
     Ok(())
 }

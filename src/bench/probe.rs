@@ -11,9 +11,9 @@ use ringkeeper_sys::random;
 use ringkeeper_wire::base::SplitMix64;
 
 use crate::compare::rounds::{Figures, Percentiles};
-use crate::session::Session;
+use crate::session::{self, Session};
 use crate::wire::{self, FrameWriter, op};
-use crate::{endpoint, tally};
+use crate::{endpoint, interrupt, tally};
 
 /// The mean pause before a read, and before a write.
 const PAUSES_US: [u64; 2] = [1_000, 10_000];
@@ -58,7 +58,7 @@ impl Probe {
     }
 
     pub fn close(self) -> Result<(), String> {
-        self.readers.into_iter().chain([self.writer]).try_for_each(Session::close)
+        session::close_all(self.readers.into_iter().chain([self.writer]).map(|session| session.opened).collect())
     }
 }
 
@@ -71,6 +71,7 @@ fn time_requests(
 ) -> Result<Histogram<u64>, String> {
     let (mut latency, mut rng, mut count) = (tally::histogram(), SplitMix64(random::seed()), 0);
     while count == 0 || Instant::now() < end {
+        interrupt::check()?;
         // A fixed pause could keep step with the kernel's scheduler.
         std::thread::sleep(Duration::from_micros(rng.below(2 * mean_pause_us)));
         let (session, start) = (&mut sessions[count % sessions.len()], Instant::now());

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use ringkeeper_client::{Handshake, Stream};
 use ringkeeper_wire::base::PeerAddress;
 
-use super::endpoint::{Endpoint, OpenError};
-use super::wire;
+use super::abandoned::{Resumption, Servers, Ticket};
+use super::endpoint::Endpoint;
+use super::{interrupt, wire};
 
 const NO_NODE: i32 = -101;
 const NOT_EMPTY: i32 = -111;
@@ -33,19 +34,21 @@ pub(crate) struct Opened {
     pub stream: Stream,
     /// The session timeout the server granted, in milliseconds.
     pub timeout_ms: u32,
+    pub ticket: Ticket,
 }
 
 /// Opens `count` sessions, spread over `servers`, many handshakes at a time. Open sessions are kept
 /// alive meanwhile.
 pub(crate) fn open_many(
-    servers: &[Endpoint],
+    servers: &Servers,
     count: usize,
     timeout_ms: u32,
     mut progress: impl FnMut(usize),
-) -> Result<Vec<Opened>, OpenError> {
+) -> Result<Vec<Opened>, String> {
     let mut all: Vec<Opened> = Vec::with_capacity(count);
     let mut pinged_at = Instant::now();
     while all.len() < count {
+        interrupt::check()?;
         all.extend(open_batch(servers, all.len(), CONCURRENT_HANDSHAKES_MAX.min(count - all.len()), timeout_ms)?);
         if pinged_at.elapsed() >= Duration::from_millis(u64::from(all[0].timeout_ms) / 4) {
             pinged_at = Instant::now();
@@ -59,40 +62,55 @@ pub(crate) fn open_many(
 /// Opens `count` sessions concurrently. `first` is the index of the first of them in the benchmark run. Yields the CPU
 /// after each step, so that `--beside connect-storm` does not delay the load threads.
 pub(crate) fn open_batch(
-    servers: &[Endpoint],
+    servers: &Servers,
     first: usize,
     count: usize,
     timeout_ms: u32,
-) -> Result<Vec<Opened>, OpenError> {
-    let mut streams = Vec::with_capacity(count);
+) -> Result<Vec<Opened>, String> {
+    let server = |number: usize| &servers[number % servers.len()];
+    let mut batch = Batch { failure: None, start: Instant::now() };
+    let mut sent = Vec::with_capacity(count);
     for number in first..first + count {
-        let server = &servers[number % servers.len()];
-        let stream = send_handshake(server, number, timeout_ms, ANSWER_TIMEOUT)
-            .map_err(|e| OpenError { why: format!("connection {}: {}", number + 1, e.why), ..e })?;
-        streams.push((server, stream));
-        thread::yield_now();
+        let send = || send_handshake(server(number), number, timeout_ms, ANSWER_TIMEOUT);
+        let Some(stream) = batch.step(number, send) else { break };
+        sent.push((number, stream));
     }
-    for (server, stream) in streams.iter_mut().filter(|(server, _)| server.tls.is_some()) {
-        stream.finish_handshake(server.address, &server.host).map_err(|why| why.to_string())?;
-        thread::yield_now();
+    if servers[0].tls.is_some() {
+        sent.retain_mut(|(number, stream)| batch.step(*number, || server(*number).finish_tls(stream)).is_some());
     }
-    let take = |(server, stream)| {
+    let take = |(number, stream)| batch.step(number, || receive_handshake(servers, server(number), stream));
+    let opened = sent.into_iter().filter_map(take).collect();
+    batch.failure.map_or(Ok(opened), Err)
+}
+
+/// The handshakes of [`open_batch`]. A session cannot be closed before its handshake has been read. So the failure of
+/// one handshake does not end the others, unless the server is silent.
+struct Batch {
+    /// The first failure.
+    failure: Option<String>,
+    start: Instant,
+}
+
+impl Batch {
+    fn step<T>(&mut self, number: usize, step: impl FnOnce() -> Result<T, String>) -> Option<T> {
+        if self.failure.is_some() && self.start.elapsed() >= ANSWER_TIMEOUT {
+            return None;
+        }
         thread::yield_now();
-        receive_handshake(server, stream)
-    };
-    streams.into_iter().map(take).collect()
+        step().map_err(|why| _ = self.failure.get_or_insert(format!("connection {}: {why}", number + 1))).ok()
+    }
 }
 
 /// Asks for linearizable reads on this connection.
 pub(crate) fn linearize(opened: Opened) -> Result<Opened, String> {
-    let (timeout_ms, mut session) = (opened.timeout_ms, Session::from_opened(opened));
+    let mut session = Session::from_opened(opened);
     let scheme = ringkeeper_wire::codec::extension::announced::LINEARIZABLE.as_bytes();
     // ringkeeper turns this option on when it receives an auth request with a special scheme.
     let auth = ringkeeper_wire::codec::opcode::OpCode::Auth.code();
     match session
         .call(|xid, out| wire::FrameWriter::request(out, xid, auth).int(0).buffer(scheme).buffer(b"").finish())?
     {
-        (0, _) => Ok(Opened { stream: session.stream, timeout_ms }),
+        (0, _) => Ok(session.opened),
         _ => Err("the server does not support linearizable reads; run without --linearizable".into()),
     }
 }
@@ -106,51 +124,103 @@ fn ping_all(sessions: &mut [Opened]) -> Result<(), String> {
     Ok(())
 }
 
-/// Closes idle sessions concurrently with closeSession. Yields the CPU after each step.
+/// Closes sessions concurrently. None may have an unanswered request. Yields the CPU after each step.
 pub(crate) fn close_all(mut sessions: Vec<Opened>) -> Result<(), String> {
-    let mut close = Vec::new();
-    wire::header_only(&mut close, 1, wire::op::CLOSE_SESSION);
     for session in &mut sessions {
-        session.stream.write_all(&close).map_err(|e| format!("lost a connection: {e}"))?;
+        send_close(&mut session.stream)?;
         thread::yield_now();
     }
     for session in &mut sessions {
         thread::yield_now();
-        read_frame(&mut session.stream).map_err(|e| format!("closeSession: {e}"))?;
+        await_close(&mut session.stream, ANSWER_TIMEOUT)?;
+        session.ticket.mark_closed();
     }
     Ok(())
 }
 
-fn open_one(server: &Endpoint, timeout_ms: u32, timeout: Duration) -> Result<Opened, String> {
-    let mut stream = send_handshake(server, 0, timeout_ms, timeout)?;
-    stream.finish_handshake(server.address, &server.host).map_err(|why| why.to_string())?;
-    Ok(receive_handshake(server, stream)?)
+/// Ends a session on a new connection, unless it has ended already.
+pub(crate) fn resume_and_close(server: &Endpoint, session: &Resumption, timeout: Duration) -> Result<(), String> {
+    let mut stream = server.connect_and_send(0, timeout, &session.handshake)?;
+    server.finish_tls(&mut stream)?;
+    if read_grant(server, &mut stream)?.is_some() {
+        let mut stream = if session.logs_in { log_in(server, stream)? } else { stream };
+        send_close(&mut stream)?;
+        await_close(&mut stream, timeout)?;
+    }
+    Ok(())
+}
+
+fn send_close(stream: &mut Stream) -> Result<(), String> {
+    let mut close = Vec::new();
+    wire::header_only(&mut close, 1, wire::op::CLOSE_SESSION);
+    stream.write_all(&close).map_err(|e| format!("lost a connection: {e}"))
+}
+
+/// Waits for the reply to closeSession, which may follow pings and events. The stream need not be blocking.
+fn await_close(stream: &mut Stream, timeout: Duration) -> Result<(), String> {
+    let (mut bytes, mut buffer, start) = (Vec::new(), [0; 1024], Instant::now());
+    loop {
+        match stream.read(&mut buffer) {
+            Ok(0) => return Err(format!("closeSession: {CLOSED_BY_SERVER}")),
+            Ok(count) => bytes.extend_from_slice(&buffer[..count]),
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock && start.elapsed() < timeout => {
+                thread::sleep(Duration::from_millis(1));
+            }
+            Err(e) => return Err(format!("closeSession: {e}")),
+        }
+        while let Some(frame) = frame_at(&bytes, 0)? {
+            if ![wire::XID_PING, wire::XID_EVENT].iter().any(|xid| frame.starts_with(&xid.to_be_bytes())) {
+                return Ok(());
+            }
+            bytes.drain(..4 + frame.len());
+        }
+    }
+}
+
+/// Opens a session on the first server.
+fn open_one(servers: &Servers, timeout_ms: u32, timeout: Duration) -> Result<Opened, String> {
+    let mut stream = send_handshake(&servers[0], 0, timeout_ms, timeout)?;
+    servers[0].finish_tls(&mut stream)?;
+    receive_handshake(servers, &servers[0], stream)
 }
 
 /// Connects and sends the handshake. `timeout` applies to connecting and to every later read. `number` is the index of
 /// the connection in the benchmark run.
-fn send_handshake(server: &Endpoint, number: usize, timeout_ms: u32, timeout: Duration) -> Result<Stream, OpenError> {
+fn send_handshake(server: &Endpoint, number: usize, timeout_ms: u32, timeout: Duration) -> Result<Stream, String> {
     let mut request = Vec::new();
     wire::connect_request(&mut request, timeout_ms as i32);
     server.connect_and_send(number, timeout, &request)
 }
 
-/// Reads the server's `ConnectResponse`, and logs in.
-fn receive_handshake(server: &Endpoint, mut stream: Stream) -> Result<Opened, OpenError> {
-    let answer = read_frame(&mut stream).map_err(|e| server.handshake_error(&e))?;
-    // A server refuses a session by sending a timeout of zero.
-    if answer.len() < 16 || wire::int_at(&answer, 4) <= 0 {
-        return Err(format!("{server} refused a session").into());
-    }
-    super::endpoint::ANY_SESSION_GRANTED.store(true, std::sync::atomic::Ordering::Relaxed);
-    let timeout_ms = wire::int_at(&answer, 4) as u32;
-    if let Some(login) = &server.login {
-        let address = PeerAddress { host: server.host.as_str().into(), port: server.address.port() };
-        let mut handshake = Handshake { stream, server: &address };
-        handshake.log_in(login).map_err(|error| error.to_string())?;
-        stream = handshake.stream;
-    }
-    Ok(Opened { stream, timeout_ms })
+/// Reads the server's `ConnectResponse`. Returns the session timeout in milliseconds, and the handshake that resumes the
+/// session. `None` if the server refuses the session, which it does with a timeout of zero.
+fn read_grant(server: &Endpoint, stream: &mut Stream) -> Result<Option<(u32, Vec<u8>)>, String> {
+    let answer = read_frame(stream).map_err(|e| server.handshake_error(&e))?;
+    // Protocol version, timeout, session id, password.
+    let Some((id, rest)) = answer.get(8..).and_then(<[u8]>::split_first_chunk) else { return Ok(None) };
+    let (timeout_ms, mut resume) = (wire::int_at(&answer, 4), Vec::new());
+    let password = wire::strings(rest).next().unwrap_or_default();
+    wire::resume_request(&mut resume, timeout_ms, i64::from_be_bytes(*id), password);
+    Ok((timeout_ms > 0).then_some((timeout_ms as u32, resume)))
+}
+
+/// Takes the session that `server`, which is one of `servers`, grants, and logs in.
+fn receive_handshake(servers: &Servers, server: &Endpoint, mut stream: Stream) -> Result<Opened, String> {
+    let (timeout_ms, handshake) =
+        read_grant(server, &mut stream)?.ok_or_else(|| format!("{server} refused a session"))?;
+    let logged_in = log_in(server, stream);
+    let ticket = servers.ticket(Resumption { handshake, logs_in: logged_in.is_ok() });
+    Ok(Opened { stream: logged_in?, timeout_ms, ticket })
+}
+
+/// Logs in, if the benchmark run has a login.
+fn log_in(server: &Endpoint, stream: Stream) -> Result<Stream, String> {
+    let Some(login) = &server.login else { return Ok(stream) };
+    let address = PeerAddress { host: server.host.as_str().into(), port: server.address.port() };
+    let mut handshake = Handshake { stream, server: &address };
+    handshake.log_in(login).map_err(|error| error.to_string())?;
+    Ok(handshake.stream)
 }
 
 /// Reads exactly one frame, without its length.
@@ -177,20 +247,20 @@ pub(crate) struct Sent {
 
 /// A blocking session for setup and cleanup.
 pub(crate) struct Session {
-    stream: Stream,
+    pub opened: Opened,
     /// The xid of the latest request.
     xid: i32,
     inbuf: Vec<u8>,
 }
 
 impl Session {
-    pub(crate) fn open(servers: &[Endpoint], timeout_ms: u32) -> Result<Session, String> {
-        open_one(&servers[0], timeout_ms, ANSWER_TIMEOUT).map(Session::from_opened)
+    pub(crate) fn open(servers: &Servers, timeout_ms: u32) -> Result<Session, String> {
+        open_one(servers, timeout_ms, ANSWER_TIMEOUT).map(Session::from_opened)
     }
 
     /// Wraps a connection whose handshake is done.
     pub(crate) fn from_opened(opened: Opened) -> Session {
-        Session { stream: opened.stream, xid: 0, inbuf: Vec::new() }
+        Session { opened, xid: 0, inbuf: Vec::new() }
     }
 
     fn next_xid(&mut self) -> i32 {
@@ -222,7 +292,7 @@ impl Session {
                 last_request_bytes = out.len() - before;
                 sent += 1;
             }
-            self.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
+            self.opened.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
             self.receive()?;
             let mut at = 0;
             while let Some(frame) = frame_at(&self.inbuf, at)? {
@@ -251,6 +321,7 @@ impl Session {
         let buffered_bytes = self.inbuf.len();
         self.inbuf.resize(buffered_bytes + (256 << 10), 0);
         let read_bytes = self
+            .opened
             .stream
             .read(&mut self.inbuf[buffered_bytes..])
             .map_err(|e| format!("no reply from the server: {e}"))?;
@@ -275,7 +346,7 @@ impl Session {
     /// Sends one request, and waits for its reply, whatever that says. Cheaper than `call`.
     pub(crate) fn ask(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<(), String> {
         self.send(encode)?;
-        read_frame(&mut self.stream).map(drop).map_err(|e| format!("no reply from the server: {e}"))
+        read_frame(&mut self.opened.stream).map(drop).map_err(|e| format!("no reply from the server: {e}"))
     }
 
     /// Sends one request and does not wait; `finish` takes its answer.
@@ -283,13 +354,13 @@ impl Session {
         let xid = self.next_xid();
         let mut out = Vec::new();
         encode(xid, &mut out);
-        self.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
+        self.opened.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
         Ok(Sent { xid })
     }
 
     /// Reads the reply to a request from `send`.
     pub(crate) fn finish(&mut self, sent: Sent) -> Result<(), String> {
-        let answer = read_frame(&mut self.stream).map_err(|e| format!("no reply from the server: {e}"))?;
+        let answer = read_frame(&mut self.opened.stream).map_err(|e| format!("no reply from the server: {e}"))?;
         match answer.len() {
             0..wire::HEADER_BYTES => Err(format!("the server sent a truncated reply of {} bytes", answer.len())),
             _ if wire::int_at(&answer, 0) != sent.xid => Err("the server replied out of order".into()),
@@ -350,12 +421,8 @@ impl Session {
     }
 
     /// Ends the session as a client does, so that the server need not wait for its timeout.
-    pub(crate) fn close(mut self) -> Result<(), String> {
-        let xid = self.next_xid();
-        let mut out = Vec::new();
-        wire::header_only(&mut out, xid, wire::op::CLOSE_SESSION);
-        self.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
-        read_frame(&mut self.stream).map(drop).map_err(|e| format!("closeSession: {e}"))
+    pub(crate) fn close(self) -> Result<(), String> {
+        close_all(vec![self.opened])
     }
 }
 
@@ -378,14 +445,14 @@ fn parse_strings(body: &[u8]) -> Option<Vec<String>> {
     (0..count).map(|_| String::from_utf8(strings.next()?.to_vec()).ok()).collect()
 }
 
-/// Retries for up to `timeout` until the server grants a session and answers a read of `/`. Returns the elapsed time.
+/// Retries for up to `timeout` until the first server grants a session and answers a read of `/`. Returns the elapsed time.
 ///
 /// A starting server may accept a connection and never answer on it. Apache does so while it loads its data. Each
 /// attempt therefore uses a new connection and a short timeout, as real clients do.
-pub(crate) fn wait_until_served(server: &Endpoint, timeout: Duration) -> Result<Duration, String> {
+pub(crate) fn wait_until_served(servers: &Servers, timeout: Duration) -> Result<Duration, String> {
     let start = Instant::now();
     loop {
-        let attempt = open_one(server, 10_000, ATTEMPT_TIMEOUT).and_then(|opened| {
+        let attempt = open_one(servers, 10_000, ATTEMPT_TIMEOUT).and_then(|opened| {
             let mut session = Session::from_opened(opened);
             let (err, _) = session.call(|xid, out| wire::read(out, xid, wire::op::GET_DATA, "/", false))?;
             let took = start.elapsed();
@@ -394,9 +461,9 @@ pub(crate) fn wait_until_served(server: &Endpoint, timeout: Duration) -> Result<
         });
         match attempt {
             Ok(took) => return Ok(took),
-            Err(e) if start.elapsed() > timeout => return Err(format!("{server} does not serve: {e}")),
+            Err(e) if start.elapsed() > timeout => return Err(format!("{} does not serve: {e}", servers[0])),
             Err(_) => std::thread::sleep(Duration::from_millis(5)),
         }
-        crate::interrupt::check()?;
+        interrupt::check()?;
     }
 }

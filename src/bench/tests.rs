@@ -215,7 +215,11 @@ fn a_connection_that_ends_before_the_reply_is_named_as_the_cause() {
     let socket = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (server_side, _) = listener.accept().unwrap();
     server_side.shutdown(std::net::Shutdown::Write).unwrap();
-    let opened = session::Opened { stream: ringkeeper_client::Stream::new(socket, None), timeout_ms: 30_000 };
+    let opened = session::Opened {
+        stream: ringkeeper_client::Stream::new(socket, None),
+        timeout_ms: 30_000,
+        ticket: Default::default(),
+    };
     let outcome = session::Session::from_opened(opened).close();
     assert_eq!(outcome, Err("closeSession: the server closed the connection".into()));
 }
@@ -224,9 +228,8 @@ fn a_connection_that_ends_before_the_reply_is_named_as_the_cause() {
 fn a_connection_that_is_closed_while_connecting_shows_the_limit() {
     let address = ([127, 0, 0, 1], 1).into();
     let server = endpoint::Endpoint { address, host: "localhost".into(), tls: None, login: None };
-    endpoint::ANY_SESSION_GRANTED.store(true, std::sync::atomic::Ordering::Relaxed);
     // Linux's ECONNRESET, EPIPE and ECONNREFUSED.
-    let is_at_limit = |code| server.connect_error(&std::io::Error::from_raw_os_error(code)).is_at_limit;
+    let is_at_limit = |code| server.connect_error(&std::io::Error::from_raw_os_error(code)).contains("maxClientCnxns");
     assert_eq!([104, 32, 111].map(is_at_limit), [true, true, false]);
 }
 

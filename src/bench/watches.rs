@@ -3,13 +3,12 @@
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Token};
-use ringkeeper_client::Stream;
 use serde_json::{Value, json};
 
-use super::endpoint::{self, Endpoint};
+use super::abandoned::Servers;
 use super::measure::{create_all, create_root, open_sessions, require_server_pids, stable_memory};
-use super::session::{self, Session};
-use super::{Run, plan, report, wire};
+use super::session::{self, Opened, Session};
+use super::{Run, endpoint, plan, report, wire};
 
 /// Time from sending a setData until the last of `--connections` watchers has its event; the median of
 /// `--rounds` rounds. Each round's watches are set anew and acknowledged before the clock starts.
@@ -38,14 +37,13 @@ pub(crate) fn watchers(args: &Run) -> Result<(), String> {
 }
 
 /// Runs the rounds, and returns the duration of each in microseconds.
-fn watch_rounds(args: &Run, servers: &[Endpoint], root: &str, writer: &mut Session) -> Result<Vec<f64>, String> {
+fn watch_rounds(args: &Run, servers: &Servers, root: &str, writer: &mut Session) -> Result<Vec<f64>, String> {
     let mut poll = Poll::new().map_err(|e| format!("epoll: {e}"))?;
     let mut events = Events::with_capacity(1024);
     let mut watchers = Vec::with_capacity(args.connections());
-    for (number, opened) in open_sessions(args, servers)?.into_iter().enumerate() {
-        let mut stream = opened.stream;
-        stream.register(poll.registry(), Token(number)).map_err(|e| e.to_string())?;
-        watchers.push(Watcher { stream, bytes: Vec::new() });
+    for (number, mut session) in open_sessions(args, servers)?.into_iter().enumerate() {
+        session.stream.register(poll.registry(), Token(number)).map_err(|e| e.to_string())?;
+        watchers.push(Watcher { session, bytes: Vec::new() });
     }
     let mut expected_event = Vec::new();
     // The fields are: xid, zxid, error, event type, state (3 is SyncConnected) and path.
@@ -65,7 +63,7 @@ fn watch_rounds(args: &Run, servers: &[Endpoint], root: &str, writer: &mut Sessi
         wire::read(&mut watch, xid, wire::op::GET_DATA, root, true);
         for watcher in &mut watchers {
             use std::io::Write;
-            watcher.stream.write_all(&watch).map_err(|e| format!("lost a watcher's connection: {e}"))?;
+            watcher.session.stream.write_all(&watch).map_err(|e| format!("lost a watcher's connection: {e}"))?;
         }
         await_one_frame_each(&mut poll, &mut events, &mut watchers, |frame| {
             // (xid, error code) of the reply.
@@ -94,11 +92,12 @@ fn watch_rounds(args: &Run, servers: &[Endpoint], root: &str, writer: &mut Sessi
             args.progress(&format!("round {} of {}", round + 1, args.rounds));
         }
     }
+    session::close_all(watchers.into_iter().map(|watcher| watcher.session).collect())?;
     Ok(round_micros)
 }
 
 struct Watcher {
-    stream: Stream,
+    session: Opened,
     bytes: Vec<u8>,
 }
 
@@ -125,7 +124,7 @@ fn await_one_frame_each(
             let number = event.token().0;
             let watcher = &mut watchers[number];
             loop {
-                match watcher.stream.read(&mut inbuf) {
+                match watcher.session.stream.read(&mut inbuf) {
                     Ok(0) => return Err("the server closed a watcher's connection".into()),
                     Ok(count) => {
                         watcher.bytes.extend_from_slice(&inbuf[..count]);
@@ -178,13 +177,7 @@ pub(crate) fn watches(args: &Run) -> Result<(), String> {
     Ok(())
 }
 
-fn set_watches(
-    args: &Run,
-    pids: &[u32],
-    servers: &[Endpoint],
-    root: &str,
-    writer: &mut Session,
-) -> Result<Value, String> {
+fn set_watches(args: &Run, pids: &[u32], servers: &Servers, root: &str, writer: &mut Session) -> Result<Value, String> {
     let znodes = args.count.div_ceil(args.connections() as u64);
     create_all(writer, znodes, |number| plan::target_path(root, number as usize), &plan::value(args.value_bytes))?;
     let mut sessions: Vec<Session> = open_sessions(args, servers)?.into_iter().map(Session::from_opened).collect();
@@ -201,6 +194,7 @@ fn set_watches(
     }
     let took = start.elapsed();
     let rss_after = stable_memory(pids)?;
+    session::close_all(sessions.into_iter().map(|session| session.opened).collect())?;
     let watches = znodes * args.connections() as u64;
     Ok(json!({
         "measure": "watches",

@@ -99,8 +99,13 @@ impl<'a> FrameWriter<'a> {
 
 /// `ConnectRequest` for a new session (ZK: ConnectRequest in zookeeper.jute, with `readOnly`).
 pub fn connect_request(out: &mut Vec<u8>, timeout_ms: i32) {
+    resume_request(out, timeout_ms, 0, &[0; 16]);
+}
+
+/// `ConnectRequest` for the session with this id.
+pub(crate) fn resume_request(out: &mut Vec<u8>, timeout_ms: i32, id: i64, password: &[u8]) {
     // Protocol version, last zxid seen, timeout, session id, password, read-only flag.
-    FrameWriter::bare(out).int(0).long(0).int(timeout_ms).long(0).buffer(&[0; 16]).flag(false).finish();
+    FrameWriter::bare(out).int(0).long(0).int(timeout_ms).long(id).buffer(password).flag(false).finish();
 }
 
 /// An operation on a znode, alone or as a part of a multi.

@@ -7,6 +7,7 @@ import subprocess
 import pytest
 import servers
 import wire
+from desk import Desk, metric
 
 SHORT = "--warmup 0 --duration 200ms --quiet"
 LEAST_BYTES = {"discovery": 20 * 300 * 300, "watches": 200, "lock": 55, "tables": 100, "cleanup": 900, "lookups": 18_000}
@@ -33,6 +34,43 @@ def test_each_example_runs_with_the_default_limit_of_connections(ensemble, ringk
             line = line.replace("ringkeeper", str(servers.ringkeeper_binary()))
             done = subprocess.run(f"{line} -s {cluster.hosts} {SHORT}", shell=True, capture_output=True, text=True)
             assert done.returncode == 0, (example, done.stderr)
+
+
+def start_with_default_limit(ensemble, settings=""):
+    """Returns the desk, the server, and the flags for its two client ports."""
+    cluster, port, keys = ensemble(1, settings=settings, start=False), servers.unused_ports(1)[0], servers.REPOSITORY / "tests/certificates"
+    desk, server = Desk(cluster), cluster[1]
+    server.settings += (f"maxClientCnxns=60\nsecureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n"
+                        f"ssl.keyStore.location={keys}/server.pem\nssl.trustStore.location={keys}/authority.pem\n")
+    server.restart()
+    return desk, server, [f"-s {server.where}", f"-s 127.0.0.1:{port} --trust-store {keys}/authority.pem --key-store {keys}/client.pem"]
+
+
+def test_the_defaults_fit_the_default_limit_and_leave_no_session(ensemble, tmp_path):
+    desk, server, (plain, tls) = start_with_default_limit(ensemble)
+    loads = ["", "--workload clickhouse-prod-mix", "--application watches", "--application lock", "--measure watchers --rounds 2",
+             "--beside silent-reader", f"--rounds 2 --save {tmp_path}/saved.json"]
+    for words in [*(f"{plain} {load}" for load in loads), tls, f"{tls} --measure watches --count 100 --server-pid {server.process.pid}"]:
+        desk.run("bench", *SHORT.split(), *words.split())
+        assert metric(server, "global_sessions") == 0, words
+    assert metric(server, "connection_rejected") == metric(server, "stale_sessions_expired") == 0
+
+
+def test_a_failed_run_names_its_cause_and_leaves_no_session(ensemble):
+    desk, server, (plain, tls) = start_with_default_limit(ensemble)
+    for words, cause in [(f"{plain} -c 100", "maxClientCnxns"), (f"{tls} -c 100", "maxClientCnxns"),
+                         (f"{tls} -c 100 --prepared --keep --root /none", "maxClientCnxns"), (f"{plain} --beside connect-storm", "maxClientCnxns"),
+                         (f"{plain} --root /zookeeper", "NodeExists"), (f"{plain} --user nobody --login sasl", "access denied"),
+                         (f"{tls} -k 16 --server-pid 999999999", "999999999")]:
+        assert cause in desk.run("bench", *SHORT.split(), *words.split(), code=1, env={"RINGKEEPER_PASSWORD": "wrong"})
+        assert metric(server, "global_sessions") == 0, words
+    assert metric(server, "stale_sessions_expired") == 0
+
+
+def test_a_failed_run_logs_in_to_close_its_sessions(ensemble):
+    desk, server, (plain, _) = start_with_default_limit(ensemble, "enforce.auth.enabled=true\nenforce.auth.schemes=digest\n")
+    desk.run("bench", *f"{SHORT} {plain} -c 100 --user ann".split(), code=1, env={"RINGKEEPER_PASSWORD": "secret"})
+    assert metric(server, "global_sessions") == 0
 
 
 def test_a_login_opens_a_closed_parent_and_an_existing_root_stays(ensemble, ringkeeper, monkeypatch):

@@ -6,7 +6,7 @@ import signal
 from xml.dom import minidom
 
 import pytest
-from desk import Desk
+from desk import Desk, metric
 
 SHORT = "-c 4 --warmup 0 --duration 200ms --rounds 2 --quiet"
 POOLED, BY_KIND = ["ops_per_s", "p50_us", "p99_us"], ["reads_p50_us", "reads_p99_us", "writes_p50_us", "writes_p99_us"]
@@ -114,4 +114,5 @@ def test_the_first_interrupt_reports_and_cleans_up(ensemble, tmp_path, monkeypat
         assert any(started in line for line in run.stdout)
         run.send_signal(signal.SIGTERM)
         assert reported in run.stdout.read() and run.wait() == 128 + signal.SIGTERM
+        assert metric(cluster[1], "global_sessions") == 0
         assert top_znodes(cluster) == ["zookeeper"] and not (tmp_path / "never.json").exists()

@@ -101,6 +101,16 @@ def test_a_search_asks_first_tries_each_candidate_and_leaves_nothing(ensemble):
 
 
 @needs_two_cpus
+def test_an_interrupted_search_leaves_no_session(ensemble):
+    desk, server = start(ensemble, on(FIRST))
+    search = desk.spawn("tune", "--search", "--yes")
+    assert any(line.startswith("round 1 ") for line in search.stdout)
+    search.terminate()
+    search.communicate()
+    assert (search.returncode, metric(server, "global_sessions"), cpus(server, "replica")) == (128 + signal.SIGTERM, 0, {FIRST})
+
+
+@needs_two_cpus
 def test_a_member_returns_by_itself_when_the_search_is_killed(ensemble):
     desk, server = start(ensemble, on(FIRST))
     search = desk.spawn("tune", "--search", "--yes", "--duration", "2s")

@@ -18,7 +18,7 @@ LOADS = {
     "a lone write on the leader": lambda it: f"-s {it.leader().where} --workload write -c 1 --keys 100",
     "a lone write on a follower": lambda it: f"-s {it.followers()[0].where} --workload write -c 1 --keys 100",
     "10:1, 12 x 1": lambda it: f"-s {it.hosts} --workload mixed -c 12 --keys 100",
-    "lock": lambda it: f"-s {it.hosts} --application lock",
+    "lock": lambda it: f"-s {it.hosts} --application lock -c 100",
 }
 
 

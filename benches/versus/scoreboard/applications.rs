@@ -19,10 +19,17 @@ const BULK_LOADS: [&str; 2] = [CLEANUP, "lookups"];
 
 /// The arguments of `ringkeeper bench` for a load.
 fn arguments(load: &str, scale: u64) -> String {
+    let connections = match load {
+        "tables" => 226,
+        "discovery" => 500,
+        "watches" => 100,
+        "lock" => 100 * scale,
+        _ => 12,
+    };
     match load {
         MIXED => format!("--root /mixed --keep --keys {} -c 128 -k 16", 100_000 * scale),
         CLEANUP => format!("--application {load} --scale {scale}"),
-        _ => format!("--root /{load} --keep --application {load} --scale {scale}"),
+        _ => format!("--root /{load} --keep --application {load} --scale {scale} -c {connections}"),
     }
 }
 

@@ -7,12 +7,11 @@ use std::io::{ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
-use ringkeeper_client::Stream;
 use serde_json::Value;
 
 use super::Behaviour;
 use super::period::Period;
-use crate::session::{self, ANSWER_TIMEOUT};
+use crate::session::{self, ANSWER_TIMEOUT, Opened};
 use crate::wire::{self, FrameWriter, op};
 use crate::{Run, endpoint, interrupt};
 
@@ -45,7 +44,7 @@ impl Reply<'_> {
 }
 
 struct Client {
-    stream: Stream,
+    session: Opened,
     /// Encoded requests that the socket has not accepted yet.
     out: Vec<u8>,
     /// The xid of the latest request.
@@ -78,16 +77,14 @@ impl Clients {
             session::open_many(&endpoint::resolve(args)?, args.connections(), args.session_timeout_ms(), |_| {})?;
         let (ping_every, mut connections) = (Duration::from_millis(u64::from(opened[0].timeout_ms) / 4), Vec::new());
         for connection in opened {
-            let (mut stream, token) = (
-                if args.requests.linearizable { session::linearize(connection)? } else { connection }.stream,
-                Token(connections.len()),
-            );
+            let mut session = if args.requests.linearizable { session::linearize(connection)? } else { connection };
+            let (stream, token) = (&mut session.stream, Token(connections.len()));
             (stream.register(poll.registry(), token))
                 .and_then(|()| stream.reregister(poll.registry(), token, Interest::READABLE | Interest::WRITABLE))
                 .map_err(|error| format!("epoll: {error}"))?;
             let (out, in_flight, frame) = Default::default();
             connections.push(Client {
-                stream,
+                session,
                 out,
                 xid: 0,
                 in_flight,
@@ -183,9 +180,9 @@ impl Clients {
 
     fn flush(&mut self) -> Result<(), String> {
         for client in self.needs_flush.drain(..) {
-            let Client { stream, out, .. } = &mut self.connections[client];
+            let Client { session, out, .. } = &mut self.connections[client];
             while !out.is_empty() {
-                match stream.write(out) {
+                match session.stream.write(out) {
                     Ok(count) => _ = out.drain(..count),
                     Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                     Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -198,7 +195,7 @@ impl Clients {
 
     fn receive(&mut self, client: usize, buffer: &mut [u8], behaviour: &mut impl Behaviour) -> Result<(), String> {
         while !self.connections[client].is_closed {
-            match self.connections[client].stream.read(buffer) {
+            match self.connections[client].session.stream.read(buffer) {
                 Ok(count @ 1..) => self.on_bytes(client, &buffer[..count], behaviour)?,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -259,7 +256,10 @@ impl Clients {
         let expected = self.connections[client].in_flight.pop_front().filter(|(expected, ..)| *expected == xid);
         let (_, op, sent_at) =
             expected.ok_or_else(|| format!("the server replied out of order: unexpected xid {xid}"))?;
-        self.connections[client].is_closed = op == op::CLOSE_SESSION;
+        if op == op::CLOSE_SESSION {
+            self.connections[client].is_closed = true;
+            self.connections[client].session.ticket.mark_closed();
+        }
         let reply =
             Reply { op, error: wire::int_at(frame, wire::REPLY_ERROR_AT), body: &frame[wire::HEADER_BYTES..], sent_at };
         if is_load_running { behaviour.on_reply(self, client, &reply) } else { Ok(()) }

@@ -16,21 +16,22 @@ use clap::ValueEnum;
 use clients::{Clients, Reply};
 use ringkeeper_wire::base::SplitMix64;
 
+use crate::args::DEFAULT_CONNECTIONS;
 use crate::session::Session;
 use crate::{BenchCommand, Run, measure, system};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Application {
-    /// ClickHouse's replicated tables: 200 parents (times --scale) with 1,000 children each. 226 clients keep 16
+    /// ClickHouse's replicated tables: 200 parents (times --scale) with 1,000 children each. The clients keep 16
     /// requests each in flight: get 43 %, list 22 %, exists 1 %, multi of five changes 33 %. An operation is a request
     Tables,
-    /// Service discovery: after each change, 500 consumers list 300 providers (times --scale) with names of 300 bytes.
+    /// Service discovery: after each change, all consumers list 300 providers (times --scale) with names of 300 bytes.
     /// An operation is a change that all consumers have seen
     Discovery,
-    /// Mass watches: 100 clients watch 400 znodes (times --scale). After 100 znodes have changed, each client reads all
+    /// Mass watches: the clients watch 400 znodes (times --scale). After 100 znodes have changed, each client reads all
     /// znodes again, with 200 requests in flight. An operation is a read
     Watches,
-    /// Curator's lock, with 100 contenders (times --scale). An operation is one acquisition of the lock
+    /// Curator's lock, with 50 contenders (times --scale). An operation is one acquisition of the lock
     Lock,
     /// One client deletes 200,000 znodes (times --scale) in multis of 100, with 10 multis in flight. The run ends when
     /// all znodes are deleted. An operation is a multi
@@ -70,16 +71,14 @@ impl ApplicationArgs {
         Some(args.outstanding.unwrap_or(default))
     }
 
-    /// The application's default number of connections.
+    /// The application's number of connections, if it differs from the usual default.
     pub(crate) fn connections(&self) -> Option<usize> {
-        Some(match self.application? {
-            Application::Tables => 226,
-            Application::Discovery => 500,
-            Application::Watches => 100,
-            Application::Lock => 100 * self.scale(),
-            Application::Cleanup => 1,
-            Application::Lookups => 12,
-        })
+        match self.application? {
+            Application::Tables | Application::Discovery | Application::Watches => None,
+            Application::Lock => Some(DEFAULT_CONNECTIONS * self.scale()),
+            Application::Cleanup => Some(1),
+            Application::Lookups => Some(12),
+        }
     }
 }
 

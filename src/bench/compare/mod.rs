@@ -40,7 +40,7 @@ pub use args::AskPlacement;
 pub(crate) use args::CompareArgs;
 pub use verdict::table;
 
-use crate::{BenchCommand, Run, endpoint, fit_connections};
+use crate::{BenchCommand, Run, endpoint};
 use destination::Destination;
 use saved::Saved;
 use side::Side;
@@ -59,17 +59,14 @@ pub(crate) fn saved_runs(args: &BenchCommand, [before, after]: &[std::path::Path
 }
 
 /// Runs the rounds that the options ask for, and prints the result. Files are checked before any server is contacted.
-pub(crate) fn run(args: Run, baseline: Option<Saved>, may_use_fewer: bool) -> Result<(), String> {
+pub(crate) fn run(args: Run, baseline: Option<Saved>) -> Result<(), String> {
     let options = &args.compare.clone();
     options.check(&args)?;
     let destination = options.save.as_deref().or(options.plot.as_deref()).map(Destination::check).transpose()?;
     baseline.iter().try_for_each(|baseline| baseline.check_load(&identity::of(&args)?))?;
-    let mut runs = options.runs(args);
+    let runs = options.runs(args);
     if let Some(against) = runs.get(1) {
         endpoint::resolve(against).map_err(|why| why.replacen("--server", "--against", 1))?;
-    }
-    if may_use_fewer {
-        fit_connections(&mut runs)?;
     }
     let mut sides =
         Vec::from_iter(runs.into_iter().enumerate().map(|(at, run)| Side::new(run, options.name.get(at).cloned())));

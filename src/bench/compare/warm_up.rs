@@ -40,13 +40,14 @@ pub(super) fn run(side: &mut Side) -> Result<(), String> {
 fn is_apache(side: &Side) -> bool {
     let ask = |server: &endpoint::Endpoint| {
         let mut stream = server.connect_and_send(0, Duration::from_secs(2), b"srvr").ok()?;
-        stream.finish_handshake(server.address, &server.host).ok()?;
+        server.finish_tls(&mut stream).ok()?;
         let mut answer = Vec::new();
         // An unclean end of the connection leaves the answer usable.
         let _ = stream.take(4096).read_to_end(&mut answer);
         Some(String::from_utf8_lossy(&answer).lines().next()?.to_owned())
     };
-    let mut versions = endpoint::resolve(&side.args).into_iter().flatten().filter_map(|server| ask(&server));
+    let Ok(servers) = endpoint::resolve(&side.args) else { return false };
+    let mut versions = servers.iter().filter_map(ask);
     versions.any(|line| line.starts_with("Zookeeper version:") && !line.contains("ringkeeper"))
 }
 

@@ -1,7 +1,7 @@
 //! The mixes that ClickHouse publishes for its Keeper (`tests/stress/keeper/workloads`), by name.
 //!
-//! All mixes start with one hot znode, a pool of 64 znodes, and an empty parent for creates and deletes. They use 640
-//! connections with one request in flight each. They differ in the weights of their requests and in value sizes.
+//! All mixes start with one hot znode, a pool of 64 znodes, and an empty parent for creates and deletes. They
+//! differ in the weights of their requests and in value sizes.
 
 use super::spec::{Request, RunDefaults, SetupNode, Size, Source, Spec, Text, Weighted};
 use crate::Workload;
@@ -37,8 +37,7 @@ pub(crate) fn spec(workload: Workload) -> Option<Spec> {
         _ => return None,
     };
     let values = if workload == Workload::ClickhouseLargeValues { LARGE_VALUE_BYTES } else { PRODUCTION_VALUE_BYTES };
-    let terms = RunDefaults { connections: Some(640), outstanding: Some(1), ..RunDefaults::default() };
-    Some(Spec { setup: vec![setup(values)], requests, seed: 1, terms })
+    Some(Spec { setup: vec![setup(values)], requests, seed: 1, terms: RunDefaults::default() })
 }
 
 fn production(values: Size) -> Vec<Weighted> {

@@ -7,6 +7,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use ringkeeper_bench::compare::{search, table};
+use ringkeeper_bench::interrupt;
 use ringkeeper_bench::probe::Probe;
 use ringkeeper_client::{Client, Options};
 use ringkeeper_config::CpuSet;
@@ -16,8 +17,9 @@ use ringkeeper_remote::placement::{Candidate, Placements};
 use ringkeeper_sys::{errln, out, random};
 
 use super::fragment::Fragment;
-use crate::error::Outcome;
+use crate::error::{CommandError, Outcome};
 use crate::shell::context::ask;
+use crate::shell::with_orderly_interrupt;
 use crate::status::sample::{SampleArgs, printable};
 
 /// The unmeasured start of a round, in which the caches of the new CPUs fill.
@@ -59,7 +61,7 @@ pub(super) fn run(servers: &SampleArgs, round: Duration, is_confirmed: bool) -> 
     }
     let mut probe = Probe::open(&member.options, (*shards).clamp(1, READERS_MAX))?;
     let (write_refusal, mut done) = (probe.write_refusal, 0);
-    let outcome = search::run(variants, |variant| {
+    let try_variant = |variant: usize| {
         let candidate = variant.checked_sub(1).map(|at| &candidates[at]);
         member.try_for(candidate, SETTLING + round + TRIAL_MARGIN)?;
         std::thread::sleep(SETTLING);
@@ -68,8 +70,14 @@ pub(super) fn run(servers: &SampleArgs, round: Duration, is_confirmed: bool) -> 
         let summary = printable(candidate.map_or(present, |it| &it.summary));
         errln!("round {done} of at most {total}, {summary}: {}", figures.latencies());
         Ok::<_, String>(figures)
-    });
+    };
+    let unfinished_state = || "the member returns to its placement by itself".to_owned();
+    let (outcome, signal) =
+        with_orderly_interrupt(interrupt::request, unfinished_state, || search::run(variants, try_variant));
     let ended = member.try_for(None, Duration::ZERO).and(probe.close());
+    if let Some(signal) = signal {
+        return Err(CommandError::silent(128 + signal as u8));
+    }
     report(&mut text, candidates, &outcome?)?;
     if let Some(error) = write_refusal {
         text.paragraph(format!("Only reads were measured, because the server refused the probe's znode: {error}."));
