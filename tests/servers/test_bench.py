@@ -38,7 +38,8 @@ def test_each_example_runs_with_the_default_limit_of_connections(ensemble, ringk
 
 def start_with_default_limit(ensemble, settings=""):
     """Returns the desk, the server, and the flags for its two client ports."""
-    cluster, port, keys = ensemble(1, settings=settings, start=False), servers.unused_ports(1)[0], servers.REPOSITORY / "tests/certificates"
+    cluster = ensemble(1, settings=settings, start=False)
+    port, keys = servers.unused_ports(1)[0], servers.REPOSITORY / "tests/certificates"
     desk, server = Desk(cluster), cluster[1]
     server.settings += (f"maxClientCnxns=60\nsecureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n"
                         f"ssl.keyStore.location={keys}/server.pem\nssl.trustStore.location={keys}/authority.pem\n")
@@ -59,7 +60,8 @@ def test_the_defaults_fit_the_default_limit_and_leave_no_session(ensemble, tmp_p
 def test_a_failed_run_names_its_cause_and_leaves_no_session(ensemble):
     desk, server, (plain, tls) = start_with_default_limit(ensemble)
     for words, cause in [(f"{plain} -c 100", "maxClientCnxns"), (f"{tls} -c 100", "maxClientCnxns"),
-                         (f"{tls} -c 100 --prepared --keep --root /none", "maxClientCnxns"), (f"{plain} --beside connect-storm", "maxClientCnxns"),
+                         (f"{tls} -c 100 --prepared --keep --root /none", "maxClientCnxns"),
+                         (f"{plain} --beside connect-storm", "maxClientCnxns"),
                          (f"{plain} --root /zookeeper", "NodeExists"), (f"{plain} --user nobody --login sasl", "access denied"),
                          (f"{tls} -k 16 --server-pid 999999999", "999999999")]:
         assert cause in desk.run("bench", *SHORT.split(), *words.split(), code=1, env={"RINGKEEPER_PASSWORD": "wrong"})

@@ -157,4 +157,5 @@ def a_job_inherits_what_the_shell_has(rig: Rig) -> None:
 
 
 CHECKS = [a_signal_ends_the_whole_job, other_ends_of_a_holder, the_lock_waits_for_a_daemon, a_job_has_the_terminal,
-          a_daemon_outlives_only_a_program_that_exits_by_itself, a_piped_job_has_the_terminal_and_ends_alone, a_job_inherits_what_the_shell_has]
+          a_daemon_outlives_only_a_program_that_exits_by_itself, a_piped_job_has_the_terminal_and_ends_alone,
+          a_job_inherits_what_the_shell_has]
