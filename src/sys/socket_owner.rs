@@ -53,6 +53,9 @@ pub fn dialled(stream: &TcpStream) -> Option<SocketAddr> {
 pub fn arrival(stream: &TcpStream) -> Option<SocketAddr> {
     let (from, to) = (stream.local_addr().ok()?, dialled(stream)?);
     let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+    if of_caller(to, from).is_some() {
+        return None;
+    }
     // The listener for an IPv4 connection may be an IPv6 socket.
     let nowhere = [IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()].map(|ip| SocketAddr::new(ip, 0));
     let sockets = nowhere.into_iter().flat_map(|any| ask(&request(any, from, libc::NLM_F_DUMP, CONNECTED_STATES)));

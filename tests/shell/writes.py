@@ -1,4 +1,4 @@
-"""Two rules for every command that writes: no value gets unexpected readers, and a command of many steps checks first and can be finished."""
+"""For every command that writes: no value gets unexpected readers, and a command of many steps checks first and can be finished."""
 
 import json
 import re
@@ -234,7 +234,8 @@ def an_interrupted_undo_is_finished(rig):
         for number in range(3):
             rig.zk.delete(f"{root}/{number}")
         way = Line(rig, loses=f"{root}/1".encode() + (600_000).to_bytes(4, "big"))
-        finish(rig, rig.run("ringkeeper", "undo", root, *choice, "-y", "-s", way.address, "--admin", f"127.0.0.1:{rig.admin_port}", code=7).err)
+        place = ["-s", way.address, "--admin", f"127.0.0.1:{rig.admin_port}"]
+        finish(rig, rig.run("ringkeeper", "undo", root, *choice, "-y", *place, code=7).err)
         same(rig.dump(root), before)
 
 

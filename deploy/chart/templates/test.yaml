@@ -25,7 +25,7 @@
   {{- if and $hasRules (not $admitsSuper) }}
     {{- $_ := set $commands (print "session-" .) (list "shell" "whoami" $server "--connect-timeout=45s") }}
   {{- else }}
-    {{- $_ := set $commands (print "create-" .) (list "shell" "create" "--ephemeral" "--sequential" "/helm-test-" $server "--connect-timeout=45s") }}
+    {{- $_ := set $commands (print "create-" .) (list "shell" "create" "--ephemeral" "--sequential" "/helm-test-" "--acl=world:anyone:r" $server "--connect-timeout=45s") }}
     {{- if or $d.reconfig . }}{{ $_ = set $commands "members" (list "member" "list" "--strict" $server) }}{{ end }}
   {{- end }}
 {{- end }}

@@ -35,6 +35,8 @@ pub(crate) struct LocalUsers {
     is_in_pod: bool,
     /// The first user that was seen listening on the election port of each member on this machine.
     first_listeners: BTreeMap<ServerId, u32>,
+    /// A connection within this machine has passed through DNAT.
+    has_dnat: bool,
 }
 
 /// The reason to trust a user.
@@ -70,17 +72,15 @@ impl LocalUsers {
             Some((fields.next()?.to_owned(), fields.nth(1)?.parse().ok()?))
         };
         let accounts = passwd.lines().filter_map(account).collect();
-        LocalUsers { own, accounts, is_in_pod, first_listeners: BTreeMap::new() }
+        LocalUsers { own, accounts, is_in_pod, first_listeners: BTreeMap::new(), has_dnat: false }
     }
 
     /// The standing of a caller from a local address.
     pub(super) fn standing_of(&mut self, incoming: &Incoming, allowlist: &Allowlist) -> Standing {
         let Ok(to) = incoming.stream.local_addr() else { return Standing::Unknown };
         let dialled = socket_owner::dialled(&incoming.stream).unwrap_or(to);
-        self.note_listeners(
-            allowlist,
-            (dialled.ip().to_canonical(), dialled.port()) != (to.ip().to_canonical(), to.port()),
-        );
+        self.has_dnat |= (dialled.ip().to_canonical(), dialled.port()) != (to.ip().to_canonical(), to.port());
+        self.note_listeners(allowlist);
         match socket_owner::of_caller(incoming.from, dialled).map(|user| self.trust_in(user)) {
             Some(Some(Trust::Own)) => Standing::AnyServer,
             // A sidecar hides the caller's address, which may be in one of these networks.
@@ -97,14 +97,16 @@ impl LocalUsers {
     pub(super) fn stranger_behind(&mut self, stream: &TcpStream, allowlist: &Allowlist) -> Option<u32> {
         let is_exempt = |at: &SocketAddr| allowlist.is_in_networks(at.ip());
         let dialled = stream.peer_addr().ok().filter(|at| !is_exempt(at))?;
-        let arrival = socket_owner::arrival(stream);
+        // The search takes milliseconds, which a failover between hosts must not wait for.
+        let arrival = (self.has_dnat || is_local(dialled.ip())).then(|| socket_owner::arrival(stream)).flatten();
+        self.has_dnat |= arrival.is_some();
         let at = Some(arrival.unwrap_or(dialled)).filter(|at| is_local(at.ip()) && !is_exempt(at))?;
-        self.note_listeners(allowlist, arrival.is_some());
+        self.note_listeners(allowlist);
         socket_owner::of_listener(at).filter(|user| self.trust_in(*user).is_none())
     }
 
-    /// If this machine `has_dnat`, only a connection shows where a listed address leads.
-    fn note_listeners(&mut self, allowlist: &Allowlist, has_dnat: bool) {
+    /// With DNAT, only a connection shows where a listed address leads.
+    fn note_listeners(&mut self, allowlist: &Allowlist) {
         for (id, mut at) in allowlist.election_ports() {
             // A connection to the wildcard address goes to the loopback address.
             if at.ip().is_unspecified() {
@@ -113,7 +115,7 @@ impl LocalUsers {
             if self.first_listeners.contains_key(&id) {
                 continue;
             }
-            let at = has_dnat.then(|| follow_dnat(at)).flatten().unwrap_or(at);
+            let at = self.has_dnat.then(|| follow_dnat(at)).flatten().unwrap_or(at);
             if is_local(at.ip()) {
                 self.first_listeners.extend(socket_owner::of_listener(at).map(|user| (id, user)));
             }
