@@ -145,6 +145,13 @@ impl Draft {
         self.config.warnings.push(ConfigNotice { level, place: Some(place.clone()), text: text.into() });
     }
 
+    /// Records what the server uses of the file that `setting` names, so that a reload reports a change in it.
+    pub fn note_content(&mut self, setting: &Setting, content: String) {
+        if let Some(listed) = self.config.effective.iter_mut().find(|it| it.key == setting.key) {
+            listed.content.0 = content;
+        }
+    }
+
     /// Parses and applies a setting as `key`, its row in the table of keys, specifies.
     pub fn take(&mut self, key: &Key, setting: &Setting) -> Result<(), ConfigError> {
         match &key.class {

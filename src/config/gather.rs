@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use ringkeeper_auth::tls::Secret;
 use ringkeeper_wire::base::saved;
 
 use super::assemble::{Outside, Request};
@@ -280,19 +281,17 @@ pub(super) fn effective(gathered: &Gathered) -> Vec<EffectiveSetting> {
     for row in KEYS.iter().filter(|row| matches!(row.class, Class::Honoured(_) | Class::Ensemble(_))) {
         let set = gathered.values().filter(|(_, key, _)| std::ptr::eq(*key, row)).map(|(_, _, setting)| setting);
         let count_before = settings.len();
-        settings.extend(set.map(|setting| EffectiveSetting {
+        let listed = |setting: &Setting, shown: &str, place| EffectiveSetting {
             key: setting.key.clone(),
-            value: setting.shown().to_owned(),
-            place: Some(setting.place.clone()),
+            value: shown.to_owned(),
+            place,
             doc: row.doc,
-        }));
+            written: Secret(setting.value.clone()),
+            content: Secret::default(),
+        };
+        settings.extend(set.map(|setting| listed(setting, setting.shown(), Some(setting.place.clone()))));
         if settings.len() == count_before && !row.name.ends_with('*') {
-            settings.push(EffectiveSetting {
-                key: row.name.to_owned(),
-                value: row.default.to_owned(),
-                place: None,
-                doc: row.doc,
-            });
+            settings.push(listed(&Setting::new(row.name, row.default, Place::BuiltIn), row.default, None));
         }
     }
     settings

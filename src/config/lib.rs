@@ -131,13 +131,23 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EffectiveSetting {
     pub key: String,
+    /// The value to show. All secrets look alike here, so only [`EffectiveSetting::is_same`] can tell a change.
     pub value: String,
     /// `None` = default.
     pub place: Option<Place>,
     pub doc: &'static str,
+    /// The value as it is written.
+    written: tls::Secret,
+    /// What the server uses of the file that the value names, if it reads that file only at its start.
+    content: tls::Secret,
 }
 
 impl EffectiveSetting {
+    /// Whether both are the same setting with the same effect.
+    pub fn is_same(&self, other: &EffectiveSetting) -> bool {
+        (&self.key, &self.written, &self.content) == (&other.key, &other.written, &other.content)
+    }
+
     /// The value for a caller who may not read zoo.cfg: a comment behind it is hidden.
     pub fn served_value(&self) -> Cow<'_, str> {
         remarks::hidden(&self.value)

@@ -1,5 +1,8 @@
 //! Reloads the configuration on SIGHUP. *Live* settings take effect at once, and all others at the next start.
 //! `live_placement.rs` has the settings for CPUs.
+//!
+//! A secret is compared like any other setting, and only its key is reported. The server watches key stores, their
+//! password files and keytabs by itself, so their contents are not compared here.
 
 use std::collections::BTreeSet;
 
@@ -79,7 +82,7 @@ impl Config {
     pub fn reloaded(&self, new: &Config) -> Result<Reloaded, String> {
         let keys: BTreeSet<&str> = self.effective.iter().chain(&new.effective).map(|it| it.key.as_str()).collect();
         let (taken, mut waiting): (Vec<_>, Vec<_>) =
-            keys.into_iter().filter(|key| self.value(key) != new.value(key)).partition(|key| is_live(key));
+            keys.into_iter().filter(|key| self.differs(new, key)).partition(|key| is_live(key));
         // Do not report the keys that a reconfig rewrites by itself.
         let had_wildcard = self.ensemble.as_ref().is_some_and(|ensemble| ensemble.own.has_wildcard());
         let is_rewritten = |key| {
@@ -144,14 +147,27 @@ impl Config {
 
     pub(super) fn copy_effective(&mut self, new: &Config, is_copied: impl Fn(&str) -> bool) {
         for setting in self.effective.iter_mut().filter(|it| is_copied(&it.key)) {
-            if let Some(updated) = new.effective.iter().find(|it| it.key == setting.key) {
+            if let Some(updated) = new.setting(&setting.key) {
                 setting.clone_from(updated);
             }
         }
     }
 
+    fn setting(&self, key: &str) -> Option<&EffectiveSetting> {
+        self.effective.iter().find(|setting| setting.key == key)
+    }
+
+    /// The value to show.
     pub(super) fn value(&self, key: &str) -> &str {
-        self.effective.iter().find(|setting| setting.key == key).map_or("", |setting| &setting.value)
+        self.setting(key).map_or("", |setting| &setting.value)
+    }
+
+    pub(super) fn differs(&self, new: &Config, key: &str) -> bool {
+        match (self.setting(key), new.setting(key)) {
+            (Some(old), Some(new)) => !old.is_same(new),
+            // A key such as `superUser.a` is listed only while it is set.
+            (old, new) => old.or(new).is_some_and(|it| !it.written.0.is_empty()),
+        }
     }
 
     fn with_live(&self, Config { client, auth, znode, journal, log_level, history, access, .. }: Config) -> Config {

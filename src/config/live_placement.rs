@@ -63,7 +63,7 @@ impl Reloaded {
     ) -> Result<Option<ThreadPlan>, String> {
         // Under a CPU quota, `pin=true` differs from the default that has the same value.
         let changed = Vec::from_iter(PLACEMENT_KEYS.into_iter().filter(|key| {
-            self.config.value(key) != new.value(key) || *key == PIN_KEY && self.config.is_set(key) != new.is_set(key)
+            self.config.differs(new, key) || *key == PIN_KEY && self.config.is_set(key) != new.is_set(key)
         }));
         if changed.is_empty() {
             return Ok(None);

@@ -187,6 +187,13 @@ impl LoginFile {
         Ok(LoginFile { path, setting_place: setting.place.clone(), sections })
     }
 
+    /// The used sections with their passwords, and with the values of the properties that they name.
+    fn content(&self) -> String {
+        let modules =
+            self.sections.iter().flat_map(|(name, all)| all.iter().map(move |it| (name, &it.class, &it.options)));
+        format!("{:?}", Vec::from_iter(modules))
+    }
+
     /// An error about a section.
     fn wrong(&self, section: &str, problem: String) -> ConfigError {
         let problem = format!("the section {section} {problem}");
@@ -204,6 +211,9 @@ impl LoginFile {
 pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult {
     let keys = std::mem::take(&mut draft.login);
     let file = keys.file.as_ref().map(|file| LoginFile::read(file, &keys, outside)).transpose()?;
+    if let Some((setting, file)) = keys.file.as_ref().zip(file.as_ref()) {
+        draft.note_content(setting, file.content());
+    }
     resolve_realm(draft, &keys);
     resolve_clients(draft, &keys, file.as_ref())?;
     resolve_members(draft, &keys.members, file.as_ref())?;

@@ -205,6 +205,7 @@ pub(super) fn read_session_secret(draft: &mut Draft, outside: &dyn Outside) -> C
     })?;
     let secret = saved::value(&bytes).map_err(|fault| file.wrong(format!("cannot be read: {fault}"), remedy))?;
     draft.config.auth.passwords = passwords(secret.trim(), &file)?;
+    draft.note_content(&file, secret.trim().to_owned());
     Ok(())
 }
 

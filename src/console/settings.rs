@@ -44,7 +44,7 @@ impl Effective {
         let steps = [(for_reload, "reload"), (for_restart, "restart")];
         settings.waiting = steps.iter().flat_map(|(keys, step)| keys.iter().map(|key| (key.clone(), *step))).collect();
         for setting in &mut settings.in_force {
-            if let Some(same) = on_disk.effective.iter().find(|it| it.key == setting.key && it.value == setting.value) {
+            if let Some(same) = on_disk.effective.iter().find(|it| it.is_same(setting)) {
                 setting.place.clone_from(&same.place);
             }
         }

@@ -800,6 +800,93 @@ fn a_misspelt_switch_gets_a_warning() {
     assert_eq!(warnings(&good("admin.enableServer=false\nforceSync=true\nskipACL=")), [""; 0]);
 }
 
+/// Checks that a reload from `old` to `new` reports `key` as waiting and shows no secret, until the edit is reverted.
+#[track_caller]
+fn assert_waits(key: &str, old: &World, new: &World) {
+    let (old, new) = (old.load().unwrap(), new.load().unwrap());
+    let reloaded = old.reloaded(&new).unwrap();
+    assert_eq!((reloaded.taken, reloaded.waiting), (vec![], vec![key.to_owned()]));
+    assert!(reloaded.config == old, "{key} must not be applied in part");
+    assert!(!format!("{:?}{:?}", new.effective, new.warnings).contains("hunter"), "{key}");
+    assert_eq!(reloaded.config.reloaded(&new).unwrap().waiting, [key], "after a second SIGHUP");
+    assert_eq!(reloaded.config.reloaded(&old).unwrap().waiting, [""; 0], "after {key} is reverted");
+}
+
+fn keys_with_effect() -> impl Iterator<Item = &'static str> {
+    KEYS.iter().filter(|key| matches!(key.class, Class::Honoured(_) | Class::Ensemble(_))).map(|key| key.name)
+}
+
+const SECRETS: [&str; 2] = ["super:hunter2-hunter2-hunter2", "super:hunter3-hunter3-hunter3"];
+
+#[test]
+fn every_changed_secret_waits_for_a_restart() {
+    let is_hidden = |key: &&str| Setting::new(*key, SECRETS[0], Place::BuiltIn).shown() != SECRETS[0];
+    let secret_keys = Vec::from_iter(keys_with_effect().filter(is_hidden));
+    assert!(secret_keys.len() >= 13, "{secret_keys:?}");
+    let plain = || World::default().with("/c/zoo.cfg", BASE);
+    for key in secret_keys {
+        let [old, new] = SECRETS.map(|secret| plain().with("/c/zoo.cfg", &format!("{BASE}{key}={secret}")));
+        assert_waits(key, &old, &new);
+        assert_waits(key, &plain(), &new);
+        assert_waits(key, &old, &plain());
+        let flags = [key.to_owned(), format!("zookeeper.{key}")];
+        for flag in flags.iter().filter(|flag| ringkeeper_config::keys::in_flags(flag).is_some()) {
+            let [in_script, changed] =
+                SECRETS.map(|it| plain().with("/c/java.env", &format!("JVMFLAGS=-D{flag}={it}")));
+            assert_waits(key, &in_script, &changed);
+            let moved = old.load().unwrap().reloaded(&in_script.load().unwrap()).unwrap();
+            assert_eq!(moved.waiting, [""; 0], "{key} has only moved");
+        }
+    }
+}
+
+fn jaas(password: &str) -> String {
+    format!("Server {{ org.apache.zookeeper.server.auth.DigestLoginModule required user_me=\"{password}\"; }};\n")
+}
+
+#[test]
+fn a_changed_secret_in_any_file_that_a_setting_names_is_applied_or_waits() {
+    let mut read_count = 0;
+    for key in keys_with_effect() {
+        let naming = || World::default().with("/c/zoo.cfg", &format!("{BASE}{key}=/c/named\n"));
+        let with = |content: &str| naming().with("/c/named", content);
+        if naming().load() == with("").load() {
+            continue;
+        }
+        read_count += 1;
+        match key {
+            "ringkeeper.sessionSecretFile" => assert_waits(key, &with(SECRETS[0]), &with(SECRETS[1])),
+            "java.security.auth.login.config" => assert_waits(key, &with(&jaas(SECRETS[0])), &with(&jaas(SECRETS[1]))),
+            "ringkeeper.accessFile" | "ringkeeper.accessCandidateFile" => {
+                let file = |letter: &str| format!("[users]\nme = \"{}A=\"\n[subtrees]\n", letter.repeat(26));
+                let [old, new] = ["A", "B"].map(|letter| with(&file(letter)).load().unwrap());
+                let reloaded = old.reloaded(&new).unwrap();
+                assert!(old.access != new.access && reloaded.config.access == new.access, "{key}");
+                assert!(matches!(&reloaded.taken[..], [line] if !line.contains("BBB")), "{:?}", reloaded.taken);
+            }
+            // It holds no secret, and the server rewrites it.
+            "dynamicConfigFile" => {}
+            _ => panic!("{key} names a file: check here that a reload applies or reports a change in it"),
+        }
+    }
+    assert!(read_count >= 4);
+}
+
+#[test]
+fn only_what_the_server_uses_of_a_file_counts_as_a_change() {
+    let world = |login: &str, secret: &str, password: &str| {
+        let named = "java.security.auth.login.config=/c/jaas\nringkeeper.sessionSecretFile=/c/secret\n";
+        let world = World::default().with("/c/zoo.cfg", &format!("{BASE}{named}")).with("/c/secret", secret);
+        world.with("/c/jaas", login).with("/c/java.env", &format!("JVMFLAGS=-Dmine={password}"))
+    };
+    let login = jaas("${mine}");
+    let old = world(&login, SECRETS[0], "hunter4");
+    assert_waits("java.security.auth.login.config", &old, &world(&login, SECRETS[0], "hunter5"));
+    let with_more = format!("// A comment\n{login}{}", jaas("other").replace("Server {", "Client {"));
+    let same = world(&with_more, &format!("{}\r\n", SECRETS[0]), "hunter4");
+    assert_eq!(old.load().unwrap().reloaded(&same.load().unwrap()).unwrap().waiting, [""; 0]);
+}
+
 #[test]
 fn secrets_stay_out_of_the_report() {
     let config = good("ringkeeper.sessionSecret=hunter2hunter2hunter2");

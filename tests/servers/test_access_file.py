@@ -108,6 +108,42 @@ def test_sighup_takes_the_key_the_file_and_the_mode_on_all_shards(file: Path) ->
         assert digest("ann") not in server.log.read_text()
 
 
+def test_a_changed_secret_is_reported_until_the_edit_is_reverted(tmp_path: Path) -> None:
+    secret, jaas, password = (tmp_path / name for name in ("secret", "jaas", "password"))
+    module = 'Server {{ org.apache.zookeeper.server.auth.DigestLoginModule required user_ann="{}"; }};'
+    first = {secret: "a" * 20, jaas: module.format("first"), password: "secret"}
+    for path, text in first.items():
+        path.write_text(text)
+    (admin,), key = servers.unused_ports(1), "DigestAuthenticationProvider.superDigest"
+    # Only the admin port has TLS, so no other port reports its store.
+    settings = (
+        f"{key}=super:{digest('super', 'first')}\nringkeeper.sessionSecretFile={secret}\njava.security.auth.login.config={jaas}\n"
+        f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.portUnification=true\npreAllocSize=64\n"
+        f"ssl.quorum.keyStore.location={servers.REPOSITORY}/tests/certificates/server.p12\nssl.quorum.keyStore.passwordPath={password}\n"
+    )
+    with servers.Server("ringkeeper", settings) as server:
+        first[server.cfg] = server.cfg.read_text()
+        waiting = f"a restart: {key}, java.security.auth.login.config, ringkeeper.sessionSecretFile"
+        reports = waiting, "cannot load the changed files of ssl.quorum.*"
+
+        def status() -> str:
+            words = [servers.ringkeeper_binary(), "status", "-s", f"127.0.0.1:{server.port}", "--admin", f"http://127.0.0.1:{admin}"]
+            return " ".join(subprocess.run(words, capture_output=True, text=True, timeout=120, check=False).stdout.split())
+
+        server.cfg.write_text(first[server.cfg].replace(digest("super", "first"), digest("super")))
+        for path, text in (secret, "sesame" * 4), (jaas, module.format("sesame")), (password, "sesame"):
+            path.write_text(text)
+        said = reload(server)
+        assert waiting in said
+        assert "nothing new" not in said
+        wait_for("status reports all changes", lambda: all(map(status().__contains__, reports)), 60)
+        assert not any(it in status() + server.log.read_text() for it in ("sesame", digest("super")))
+        for path, text in first.items():
+            path.write_text(text)
+        assert "nothing new" in reload(server)
+        wait_for("status reports none", lambda: (said := status()) and not any(it in said for it in ("a restart", reports[1])), 60)
+
+
 def test_a_broken_file_stops_the_server_but_no_other_command(file: Path) -> None:
     file.write_text(RULES)
     with servers.Server("ringkeeper", f"ringkeeper.accessFile={file}\npreAllocSize=64\n") as server:

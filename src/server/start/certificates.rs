@@ -2,6 +2,7 @@
 //! reports. A thread periodically makes trial handshakes with the other members (`peers/trial.rs`). The trials
 //! also decide when the default verification of host names begins (`peers/host_names.rs`).
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -21,7 +22,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Default)]
 pub(super) struct Certificates {
+    /// Those for clients and for members.
     keyrings: Vec<Arc<Keyring>>,
+    /// Those of the HTTP ports, which are opened later.
+    http_keyrings: Arc<Mutex<Vec<Arc<Keyring>>>>,
     last_round: Arc<Mutex<Round>>,
 }
 
@@ -40,22 +44,30 @@ impl Certificates {
         Certificates { keyrings: keyrings.collect(), ..Certificates::default() }
     }
 
+    pub(super) fn add_http_keyring(&self, keyring: Arc<Keyring>) {
+        self.http_keyrings.lock().expect("no holder panics").push(keyring);
+    }
+
     /// Adds the current problems and the certificate that expires first to the `facts` for status reports.
     pub(super) fn add_to(&self, mut facts: HostFacts) -> HostFacts {
-        let Some((_, first)) = self.keyrings.iter().map(|it| it.context().first_expiry()).min() else { return facts };
+        let all = [&self.keyrings[..], &self.http_keyrings.lock().expect("no holder panics")].concat();
+        if all.is_empty() {
+            return facts;
+        }
+        // The prefixes of the settings that name the files, such as `ssl.quorum.`. Two ports may share them.
+        let stale = all.iter().filter(|it| it.is_stale()).map(|it| it.context().served.others.prefix());
         // The cause stays in the log: it names files, and anybody may ask `srvr`.
-        let stale = self.keyrings.iter().filter(|it| it.is_stale()).map(|keyring| {
+        let stale = BTreeSet::from_iter(stale).into_iter().map(|prefix| {
             format!(
-                "server {} cannot load the changed files of {}*, so it would not start again; see RK1202 in its log",
+                "server {} cannot load the changed files of {prefix}*, so it would not start again; see RK1202 in its log",
                 facts.setting("serverId"),
-                // The prefix of the settings that name these files, such as `ssl.quorum.`.
-                keyring.context().served.others.prefix()
             )
         });
         let round = self.last_round.lock().expect("no holder panics").clone();
         (facts.certificate_problems, facts.unnamed_members) = (stale.chain(round.rejections).collect(), round.unnamed);
         facts.gauges.push(("certificate_problems", facts.certificate_problems.len() as i64));
-        HostFacts { first_expiring_certificate: Some(first), ..facts }
+        let first = self.keyrings.iter().map(|it| it.context().first_expiry()).min();
+        HostFacts { first_expiring_certificate: first.map(|(_, certificate)| certificate), ..facts }
     }
 
     /// Starts the thread for trial handshakes. It runs until all clones of `self` are dropped.

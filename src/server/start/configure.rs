@@ -118,7 +118,8 @@ fn boot_and_serve(
         |dirs, now| {
             // Start threads only now that the stop signals are blocked, so that no thread receives them.
             audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string().into()))?;
-            http::start(config, auth_rules(&config.auth), &machines, &list_words, &effective, &bounds)?;
+            let auth = auth_rules(&config.auth);
+            http::start(config, auth, &machines, &list_words, &effective, &bounds, &boot_host.certificates)?;
             if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on)
                 && let Err(error) =
                     boot_host.certificates.start_test_handshakes(keyring, host_names.clone(), machines.clone())

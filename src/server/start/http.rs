@@ -11,6 +11,7 @@ use ringkeeper_http::{HttpListener, Keys, ListWords, Machines, Purpose};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
 
+use super::certificates::Certificates;
 use super::serve::ServeError;
 use crate::clients::accept::{KeepAlive, ipv6_exists, listen};
 use crate::clients::keyring::Keyring;
@@ -37,10 +38,11 @@ pub(super) fn start(
     words: &ListWords,
     effective: &Effective,
     bounds: &HistoryBounds,
+    certificates: &Certificates,
 ) -> Result<(), ServeError> {
     let mut listeners = Vec::new();
     for (port, purpose) in ports(config) {
-        let Some(bound) = bind(port, purpose)? else { continue };
+        let Some(bound) = bind(port, purpose, certificates)? else { continue };
         if let (Purpose::Admin, Ok(at), true) =
             (purpose, bound.listener.local_addr(), config.console.mode != ConsoleMode::Off)
         {
@@ -57,7 +59,7 @@ pub(super) fn start(
 }
 
 /// Returns `None` if an optional port cannot be bound. The server then runs without it.
-fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<HttpListener>, ServeError> {
+fn bind(port: &HttpPort, purpose: Purpose, certificates: &Certificates) -> Result<Option<HttpListener>, ServeError> {
     let what = if purpose == Purpose::Admin { "the AdminServer" } else { "the Prometheus provider" };
     let mut address = port.address;
     if address.ip() == Ipv4Addr::UNSPECIFIED && ipv6_exists() {
@@ -89,6 +91,7 @@ fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<HttpListener>, Serve
         keyring
             .watch(tls.clone())
             .map_err(|error| ServeError::Start(format!("cannot start the certificate reload thread: {error}")))?;
+        certificates.add_http_keyring(keyring.clone());
         keys = Some(Box::new(move || keyring.context()));
     }
     let protocols = match (port.speaks_plain, keys.is_some()) {

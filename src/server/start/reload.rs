@@ -112,7 +112,8 @@ impl Reloader {
             tracing::warn!(code = "RK6021", "SIGHUP: these need a restart: {}", waiting.join(", "));
         }
         (self.source.on_taken)(&config);
-        tracing::info!("settings reloaded: {}", if taken.is_empty() { "nothing new".into() } else { taken.join(", ") });
+        let nothing = if waiting.is_empty() { "nothing new" } else { "no change is in force yet" };
+        tracing::info!("settings reloaded: {}", if taken.is_empty() { nothing.into() } else { taken.join(", ") });
         self.running = config;
     }
 
