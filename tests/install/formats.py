@@ -6,7 +6,8 @@
 
 An archive has the four directories of directories.py. 0.1.0.tar.xz has one, of a member that was killed.
 Those in releases/backups/ have the files of backups.py, and those in releases/earlier/ the directory of earlier.py.
-Those in releases/recoveries/ have the directories of recoveries.py. A PART names one of these four modules; the default is all.
+Those in releases/recoveries/ have the directories of recoveries.py, and those in releases/benchmarks/ the file of benchmarks.py.
+A PART names one of these five modules; the default is all.
 """
 
 import json
@@ -19,13 +20,14 @@ if __name__ == "__main__":
     servers.use_venv()
 
 import backups  # noqa: E402
+import benchmarks  # noqa: E402
 import directories  # noqa: E402
 import earlier  # noqa: E402
 import recoveries  # noqa: E402
 from clients import connected  # noqa: E402
 
 KEPT = HERE / "releases"
-PARTS = {"directories": directories, "backups": backups, "earlier": earlier, "recoveries": recoveries}
+PARTS = {"directories": directories, "backups": backups, "earlier": earlier, "recoveries": recoveries, "benchmarks": benchmarks}
 
 
 def member(folder):
@@ -69,6 +71,8 @@ def checks():
         name = file.name.removesuffix(".tar.xz")
         yield from ((f"the data of {name} start, {kind}", partial(recoveries.goes_on, file, kind)) for kind in recoveries.SERVED)
         yield f"the members that {name} prepared serve", partial(recoveries.prepared_members_serve, file)
+    for file in sorted(KEPT.glob("benchmarks/*")):
+        yield f"the benchmark of {file.name.removesuffix('.tar.xz')} is a baseline", partial(benchmarks.is_a_baseline, file)
 
 
 def record(name, parts=()):

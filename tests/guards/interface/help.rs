@@ -31,7 +31,7 @@ fn the_word_for_a_task_leads_to_its_page() {
     assert!(said("help get", 0).contains("Usage: ringkeeper shell cat"));
 }
 
-/// The release notes of 0.7.0 name these topics.
+/// The release notes of 0.8.0 promise these words.
 #[test]
 fn a_topic_that_is_a_section_shows_that_section() {
     for (topic, heading) in [

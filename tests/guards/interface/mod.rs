@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The rows of a list. Cells that a row lacks are empty.
 fn recorded<const CELLS: usize>(list: &str) -> Vec<[String; CELLS]> {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/guards/interface/v0_7_0/{list}.tsv"));
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/guards/interface/v0_8_0/{list}.tsv"));
     let row = |line: &str| {
         let mut cells = line.split('\t');
         std::array::from_fn(|_| cells.next().unwrap_or("").to_owned())

@@ -1,7 +1,7 @@
 #!/usr/bin/env tests/python
 """Lists the names that a release offers, from its binary and its sources. The tests in this folder hold later builds to the lists.
 
-    RINGKEEPER_BIN=BINARY tests/guards/interface/record.py CHECKOUT tests/guards/interface/v0_7_0
+    RINGKEEPER_BIN=BINARY tests/guards/interface/record.py CHECKOUT tests/guards/interface/v0_8_0
 
 The new folder replaces that of the release before. Name it in mod.rs.
 """

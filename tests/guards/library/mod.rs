@@ -1,13 +1,15 @@
 //! Programs that follow the manual of the last release still compile and work.
 //!
-//! `counter.rs` and `lock.rs` are that release's examples. Replace them only at a release.
+//! `counter.rs`, `lock.rs` and `testing.rs` are that release's examples. Replace them only at a release.
 
 #[expect(dead_code, reason = "its `main` only has to compile")]
 mod counter;
 #[expect(dead_code, reason = "its `main` only has to compile")]
 #[allow(unreachable_pub, reason = "the example is kept as it was released")]
 mod lock;
+mod testing;
 
+use ringkeeper::base::ErrorCode;
 use ringkeeper::client::{Client, Details, NewNode, Options};
 use ringkeeper::testing::TestServer;
 
@@ -33,4 +35,10 @@ fn the_examples_of_the_library_page_through_children_after_a_restart() {
     reader.add_auth("linearizable", b"").wait().unwrap();
     let first = reader.children_page("/jobs", "", 2, Details::default()).wait().unwrap();
     assert!(first.names == ["a", "b"] && first.has_more);
+    assert_eq!(reader.get("/jobs/a", false).wait().unwrap().bytes(), b"");
+}
+
+#[test]
+fn the_error_codes_are_those_of_the_client() {
+    assert_eq!(ErrorCode::NoNode, ringkeeper::client::ErrorCode::NoNode);
 }
