@@ -14,10 +14,7 @@ use crate::scoreboard::{Part, ScoreboardArgs};
 pub(crate) enum Kind {
     #[value(skip)]
     Apache,
-    // The tuning page of 0.7.0 shows the aliases. Delete them after 0.8.0.
-    #[value(alias = "floor-epoll")]
     DummyEpoll,
-    #[value(alias = "floor-uring")]
     DummyUring,
     /// The binary of `--before`.
     #[value(skip)]

@@ -403,8 +403,8 @@ fn guessable_passwords(obstacles: &[(ringkeeper_wire::base::ServerId, Stance)]) 
         ),
         Stance::Declining => ("ringkeeper.sessionSecret=none", "Remove that setting"),
         Stance::Unable => (
-            "runs Apache or a release before 0.8, or has its own ringkeeper.sessionSecret",
-            "Upgrade every member. A configured secret must be the same on all of them",
+            "runs Apache, or has its own ringkeeper.sessionSecret",
+            "Migrate every member to ringkeeper. A configured secret must be the same on all of them",
         ),
     };
     let servers = BTreeSet::from_iter(obstacles.iter().filter(|it| it.1 == worst).map(|it| it.0));
@@ -433,7 +433,7 @@ fn obstacle_to_reconfig(zoo_cfg: &Path) -> Option<Finding> {
         level: Level::Warning,
         title: "List of members",
         detail: format!("{} {cause}", folder.display()),
-        advice: "This member keeps its list in its data directory instead, where Apache and release 0.7 do not find it. More: `ringkeeper help member`".to_owned(),
+        advice: "This member keeps its list in its data directory instead, where Apache does not find it. More: `ringkeeper help member`".to_owned(),
         topic: "member",
     })
 }

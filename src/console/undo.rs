@@ -108,7 +108,7 @@ async fn show(user: User, Query(target): Query<UndoTarget>) -> Result<Response, 
             |(zxid, time): (_, WallMs)| json!({ "time": time.0, "command": undo::reset_command(&path, zxid) });
         return slot.json(json!({
             "choices": found.accident.iter().chain(&found.choices).map(choice).collect::<Value>(),
-            "is_partial": found.is_partial == Some(true) || !found.known.gaps.is_empty(),
+            "is_partial": found.is_partial || !found.known.gaps.is_empty(),
             "creations": found.creations.iter().map(choice).collect::<Value>(),
             "sessions": found.session_choices().into_iter().map(|it| group(it, &path)).collect::<Value>(),
             "subtree": found.before.map(subtree),

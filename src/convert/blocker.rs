@@ -56,7 +56,7 @@ fn write(folder: &Path, text: &str) -> Result<(), ConvertError> {
     let path = folder.join(NAME);
     let write = || -> io::Result<()> {
         let draft = Draft::fresh(&path)?;
-        // Release 0.7 takes a log that it may not read for one with newer data.
+        // Other users must be able to read the text: an operator, and a `give-back` that runs as Apache's user.
         draft.file().set_permissions(Permissions::from_mode(0o644))?;
         draft.finish_with(text.as_bytes())
     };

@@ -146,8 +146,8 @@ pub struct Accident {
     /// The deepest path that contains all changed znodes.
     pub top: String,
     pub changes: usize,
-    /// Always 0. The commands of release 0.7.0 reject an answer without this field.
-    /// It goes with the first release that cannot upgrade from 0.7.0.
+    /// Always 0. The commands of release 0.8.0 reject an answer without this field. Release 0.10.0 deletes it.
+    #[serde(skip_deserializing)]
     pub(crate) deleted_before: usize,
     /// The history is missing just before the first change, so the accident may have begun earlier.
     #[serde(rename = "is_cut")]
@@ -208,12 +208,9 @@ pub struct LastAccident {
     /// In place of an accident: the candidates, the newest first.
     pub choices: Vec<Accident>,
     /// The runs of creations that are older than all candidates, the newest first.
-    /// The default is for members of 0.7.0, and goes with the first release that cannot upgrade from 0.7.0.
-    #[serde(default)]
     pub creations: Vec<Accident>,
-    /// There may be further candidates, because the list is full or ACLs hide them. `None` if the member runs release
-    /// 0.7.0, whose `accident` is a guess among several candidates.
-    pub is_partial: Option<bool>,
+    /// There may be further candidates, because the list is full or ACLs hide them.
+    pub is_partial: bool,
     /// A state to reset the subtree to, and the time at which that state ended. The state precedes the newest series of
     /// candidates without an idle time between them.
     #[serde(with = "json::point")]

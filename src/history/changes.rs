@@ -20,7 +20,7 @@ use crate::timeline::{BlockOrGap, CLOCK_JUMP_MS, Timeline};
 use crate::writes::{UnlistedEnds, each_write};
 
 /// The most changes in one answer. The same limit applies to a single transaction.
-pub const LIMIT_MAX: usize = 10_000;
+const LIMIT_MAX: usize = 10_000;
 /// A page ends once its paths exceed this size.
 const PATH_BYTES_MAX: usize = 8 << 20;
 

@@ -43,7 +43,7 @@ mod writes;
 pub use access::{Asker, Present};
 pub use accident::AccidentQuery;
 pub use bounds::Bounds;
-pub use changes::{LIMIT_MAX, Query};
+pub use changes::Query;
 pub use error::{Error, Gap, Start};
 pub use files::{Files, Folder};
 pub use ringkeeper_state::journal::packed::Stored;

@@ -74,7 +74,7 @@ fn unavailable(why: &str) -> Failure {
 }
 
 fn leader_cannot_wait() -> Failure {
-    let why = "the leader runs Apache ZooKeeper or an earlier release, and cannot wait until the session's client has \
+    let why = "the leader runs Apache ZooKeeper, and cannot wait until the session's client has \
                given up its locks. Stop that client, and then repeat the command with --now (over HTTP: now=true)";
     Failure::new(StatusCode::CONFLICT, why)
 }

@@ -53,8 +53,7 @@ pub(crate) fn row_of(refusal: &Refusal) -> Row {
 
 fn evidence_of(tables: &Tables, live: Live) -> Evidence {
     let now = ringkeeper_sys::clock::now().wall.0;
-    let mut evidence =
-        Evidence { observed_ms: u64::MAX, unchanged_ms: u64::MAX, live: Some(live), ..Evidence::default() };
+    let mut evidence = Evidence { observed_ms: u64::MAX, unchanged_ms: u64::MAX, live, ..Evidence::default() };
     evidence.present = tables.present.as_ref().map(|it| rules_of(&it.rules));
     evidence.candidate = tables.candidate.as_ref().map(|it| rules_of(&it.rules));
     for file in [&tables.present, &tables.candidate] {
@@ -86,7 +85,7 @@ fn paths_in(evidence: &Evidence) -> impl Iterator<Item = &str> {
 
 /// Removes the paths that the caller may not see, and notes that they are missing.
 fn hide_paths(evidence: &mut Evidence, visibility: &Visibility) {
-    let live = evidence.live.get_or_insert_default();
+    let live = &mut evidence.live;
     for row in evidence.rows.iter_mut().chain(&mut live.ephemerals).chain(&mut live.watches) {
         let hidden = row.paths.extract_if(.., |it| !visibility.shows(&it.path));
         row.count_without_path += hidden.map(|it| it.count).sum::<u64>();

@@ -21,18 +21,17 @@ pub struct Evidence {
     pub unchanged_ms: u64,
     /// The ancestors of the paths in this answer, near the top of the tree. `None` if the znode does not exist now.
     pub znodes: BTreeMap<String, Option<Znode>>,
-    /// `None` from a member of 0.7.0. Release 0.9.0 deletes this fallback.
-    pub live: Option<Live>,
+    pub live: Live,
 }
 
 impl Evidence {
     /// The recorded rows, and those of `live`.
     pub fn all_rows(&self) -> impl Iterator<Item = &Row> {
-        self.rows.iter().chain(self.live.iter().flat_map(|it| it.ephemerals.iter().chain(&it.watches)))
+        self.rows.iter().chain(&self.live.ephemerals).chain(&self.live.watches)
     }
 
     pub fn clients(&self) -> impl Iterator<Item = &Client> {
-        self.live.iter().flat_map(|it| &it.clients)
+        self.live.clients.iter()
     }
 }
 

@@ -222,7 +222,7 @@ def rendered_jobs_run_again_and_keep_the_log_of_a_failure():
 def what_cannot_work_is_refused():
     for values, words in {"podManagementPolicy=OrderedReady": "must be Parallel", "persistence.existingClaim=one": "cannot share",
                           "stopDelaySeconds=20s": "whole number", "stopDelaySeconds=-1": "whole number",
-                          "image.tag=0.6.0": "raise image.tag", "image.tag=v0.5": "raise image.tag",
+                          "image.tag=0.7.0": "raise image.tag", "image.tag=v0.5": "raise image.tag",
                           "tls.quorum.enabled=true": "needs existingSecret", "service.disableBaseClientPort=true": "no port",
                           "service.tls.client_enable=true": "TLS would be off", "allowAnonymousLogin=false": "needs auth",
                           "scaling.enabled=false,scaling.from=5": "one at a time", "scaling.enabled=false,scaling.from=1": "cannot grow"}.items():

@@ -7,7 +7,5 @@ mkdir -p "$old"
 exec 9> "$old.lock"
 flock 9 # Another step may be building the same release.
 git archive "$1" | tar -x -C "$old"
-# Releases up to 0.6.0 have a profile that builds faster.
-profile=$(grep -q '^\[profile.checked]' "$old/Cargo.toml" && echo checked || echo release)
-cargo build --profile "$profile" --locked --bin ringkeeper --manifest-path "$old/Cargo.toml" --target-dir "$old/target"
-echo "$old/target/$profile/ringkeeper"
+cargo build --release --locked --bin ringkeeper --manifest-path "$old/Cargo.toml" --target-dir "$old/target"
+echo "$old/target/release/ringkeeper"

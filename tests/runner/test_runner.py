@@ -129,7 +129,7 @@ class Runs(InFolder):
         self.assertEqual([step.name for step in steps.choose(steps.STEPS, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
                          ["rehearsal", "kernels", *steps.GROUPS["kubernetes"],
                           "publishing", "aarch64", "migration", "migration-end", "runbooks", "passwords-last-release",
-                          "undo-last-release", "access-libraries",
+                          "access-libraries",
                           "access-suggestions", "access-standbys",
                           "porcupine", "storm", "learners", "packages", "upgrades", "locks", "first-command",
                           "liveness-long"])

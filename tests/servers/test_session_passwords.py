@@ -250,11 +250,11 @@ def test_a_rolling_upgrade_from_the_last_release_and_back(ensemble, tmp_path):
     for member in cluster.members:
         member.binary = old
     sessions = Sessions(cluster.__enter__())
+    await_protection(cluster)
     for binary in None, old, None:
         for member in cluster.members:
             sessions.step()
             member.binary = binary
             member.restart()
         sessions.step()
-        if binary is None:
-            await_protection(cluster)
+    assert all(it.password != apaches_password(it.session) for it in sessions.clients)

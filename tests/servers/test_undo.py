@@ -4,7 +4,6 @@ import re
 import shlex
 
 import pytest
-import released
 from desk import Desk
 
 
@@ -27,7 +26,8 @@ def follow(desk, said, line):
     desk.run(*shlex.split(re.search(rf"(?s){line}.*?ringkeeper (undo [^\n]*)", said)[1]))
 
 
-def check_that_no_bad_value_comes_back(desk, server):
+def test_a_repair_is_not_taken_for_the_accident(shop):
+    desk, server = shop
     desk.run("shell", "set", "/shop/k0", "bad")
     desk.run("undo", "/shop/k0", "--yes")
     assert values(server)["k0"] == b"first"
@@ -43,17 +43,6 @@ def check_that_no_bad_value_comes_back(desk, server):
             client.set("/shop/k2", value)
     desk.run("undo", "/shop/k2", "--session", hex(session), "--yes", code=9)
     assert values(server)["k2"] == b"repaired"
-
-
-def test_a_repair_is_not_taken_for_the_accident(shop):
-    check_that_no_bad_value_comes_back(*shop)
-
-
-def test_the_guess_of_a_member_of_the_last_release_is_not_followed(shop):
-    """It builds that release, so only the nightly step `undo-last-release` runs it."""
-    desk, server = shop
-    server.restart(words=[released.binary(released.LAST), "serve", server.cfg])
-    check_that_no_bad_value_comes_back(desk, server)
 
 
 def test_a_listed_command_has_the_options_of_the_command_line(shop):

@@ -227,8 +227,8 @@ the next rendering will find it again.
   {{- fail "allowAnonymousLogin=false needs auth.client.enabled." -}}
 {{- else if and (or .configuration .existingConfigmap) .settings -}}
   {{- fail "Your own zoo.cfg wins over `settings`: write them into it." -}}
-{{- else if regexMatch `^v?0\.[1-6]($|[^0-9])` (toString .image.tag) -}}
-  {{- fail "This chart needs an image of 0.7 or later: raise image.tag." -}}
+{{- else if regexMatch `^v?0\.[1-7]($|[^0-9])` (toString .image.tag) -}}
+  {{- fail "This chart needs an image of 0.8 or later: raise image.tag." -}}
 {{- else if and .diagnosticMode.enabled .derived.set (not .persistence.enabled) -}}
   {{- fail "Without persistence, diagnosticMode would erase the data: it replaces every pod while none serves." -}}
 {{- else if and .backup.schedule (not (regexMatch "^@|^\\s*(\\S+\\s+){4}\\S+\\s*$" .backup.schedule)) -}}

@@ -23,9 +23,8 @@ use walk::{Visited, Walk};
 
 use crate::Source;
 use crate::access::{AccessFilter, Asker};
-use crate::answers::{Accident, Change, Changes, Known, LastAccident, Op, Selection};
+use crate::answers::{Accident, Change, Known, LastAccident, Op, Selection};
 use crate::bounds::is_within;
-use crate::caveats::CaveatCode;
 use crate::error::{Error, Start};
 use crate::moment::Moment;
 use crate::undo::{Force, reverse, upwards};
@@ -90,19 +89,7 @@ impl LastAccident {
         let (mut choices, creations): (Vec<_>, _) =
             runs.into_iter().partition(|it| oldest.is_some_and(|oldest| it.last.zxid >= oldest));
         let accident = if choices.len() == 1 && !is_partial { choices.pop() } else { None };
-        LastAccident { accident, choices, creations, is_partial: Some(is_partial), before: None, known }
-    }
-
-    /// Lists the runs in the answer of a history query. Such an answer does not show which znodes were ephemeral, or
-    /// whether a run began before the history.
-    pub fn of_changes(Changes { changes, has_more, known, .. }: Changes, query: &AccidentQuery) -> LastAccident {
-        let mut runs = Runs::new(query);
-        changes.into_iter().filter_map(Visited::of).all(|it| runs.add_older(&it));
-        // Among the other caveats are changes that ACLs hide, and a query that has reached its time limit.
-        let is_partial = has_more || known.caveats.iter().any(|it| it.code == CaveatCode::Other);
-        let mut found = runs.finish(Known { caveats: Vec::new(), ..known });
-        found.accident.iter_mut().for_each(|it| it.follows_gap = true);
-        if is_partial { found.into_partial() } else { found }
+        LastAccident { accident, choices, creations, is_partial, before: None, known }
     }
 
     /// The candidates, and then the earlier creations.
@@ -113,7 +100,7 @@ impl LastAccident {
     /// Records that there may be further candidates, so that the user must choose.
     pub fn into_partial(mut self) -> LastAccident {
         self.choices.extend(self.accident.take());
-        LastAccident { is_partial: Some(true), ..self }
+        LastAccident { is_partial: true, ..self }
     }
 
     /// Combines two lists for the same query. The result has the runs of both, each in its longest form.
@@ -122,7 +109,7 @@ impl LastAccident {
         let mut runs = Vec::from_iter(self.runs().chain(other.runs()).cloned());
         runs.sort_by_key(|it| (key(it), it.first, Reverse(it.changes), it.follows_gap));
         runs.dedup_by_key(|it| key(it));
-        let is_partial = [self.is_partial, other.is_partial].contains(&Some(true));
+        let is_partial = self.is_partial || other.is_partial;
         LastAccident { before: self.before.max(other.before), ..Self::listing(runs, query, is_partial, self.known) }
     }
 }
@@ -219,7 +206,7 @@ impl Source<'_> {
         let (oldest_state, start_reason) = timeline.start()?;
         let reaches_tree_creation = start_reason == Start::Created;
         let mut walk = Walk { timeline: &timeline, path, oldest_zxid: oldest_state.0, gaps: Vec::new() };
-        let selected = |accident| LastAccident { accident, is_partial: Some(false), ..LastAccident::default() };
+        let selected = |accident| LastAccident { accident, ..LastAccident::default() };
         let mut found = match (query.session, query.since, query.around) {
             (Some(session), Some(since), _) => selected(walk.describe_range(session, since, query)?),
             (Some(session), None, Some(zxid)) => {

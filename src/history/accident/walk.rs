@@ -27,7 +27,7 @@ pub(super) struct Visited {
 
 impl Visited {
     /// Returns `None` for a change that no client asked for, such as the removal of an empty container.
-    pub(super) fn of(change: Change) -> Option<Visited> {
+    fn of(change: Change) -> Option<Visited> {
         Some(Visited {
             op: Op::parse(&change.op).filter(|_| change.session != SessionId::NONE)?,
             path_hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(&change.path),

@@ -285,7 +285,7 @@ fn run(seed: u64, op: Op, planner: Planner) -> Result<Ending, String> {
     let is_culprits = |it: &Accident| it.last.session == CULPRIT && it.first > began;
     // A list that may lack the accident must say so. The operator then narrows it.
     let narrowed = AccidentQuery { session: Some(CULPRIT), op: Some(op), ..query };
-    let found = if found.is_partial == Some(true) { source.last_accident(&narrowed, None).unwrap() } else { found };
+    let found = if found.is_partial { source.last_accident(&narrowed, None).unwrap() } else { found };
     let accident = (found.accident.filter(is_culprits))
         .or(found.choices.into_iter().find(|it| is_culprits(it) && it.op() == Some(op)))
         .ok_or(format!("seed {seed}: the answer lacks the accident\n{}", s.log.join("\n")))?;

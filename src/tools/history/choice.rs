@@ -129,7 +129,7 @@ pub(super) fn pick(
             false => show_run(run, top, choices.len(), &command),
         }
     }
-    if found.is_partial == Some(true) {
+    if found.is_partial {
         note(
             "There may be more changes: the list is full, ACLs hide some, or the history lacks some. To see others, name a deeper path, --op or --session.",
         );

@@ -16,7 +16,7 @@ use ringkeeper_history::answers::{Changes, Known, LastAccident, Op, Past, Revers
 use ringkeeper_history::caveats::{Caveat, CaveatCode};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::records::Record;
-use ringkeeper_history::{AccidentQuery, LIMIT_MAX, Query};
+use ringkeeper_history::{AccidentQuery, Query};
 use ringkeeper_remote::codes::{Code, Coded};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::Zxid;
@@ -28,9 +28,6 @@ use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
 use crate::error::{CommandError, Outcome};
 use crate::shell::context::Shell;
 use crate::shell::failure::Kind;
-
-/// The most changes that are fetched to list the candidates of a member that runs release 0.7.0.
-const LISTED_CHANGES_MAX: usize = 100_000;
 
 pub(crate) struct Members {
     options: Options,
@@ -223,18 +220,7 @@ impl Members {
             ("since", text(asked.since)),
             ("until", text(asked.until)),
         ];
-        let found: LastAccident = self.get(admin, "/api/accident", &query, &mut drop)?;
-        if found.is_partial.is_some() || asked.since.is_some() {
-            return Ok(found);
-        }
-        // A member of release 0.7.0 leaves out the runs that it takes for intended. Add them from its list of changes.
-        // This goes with the first release that cannot upgrade from 0.7.0.
-        let (path, session) = (asked.path.clone(), asked.session);
-        let all = Query { path, is_subtree: true, session, since: None, until: None, before: None, limit: LIMIT_MAX };
-        let listed = LastAccident::of_changes(self.changes_at(admin, &all, LISTED_CHANGES_MAX)?, asked);
-        let mut found = found.merge(listed.clone(), asked);
-        found.known.gaps.extend(listed.known.gaps);
-        Ok(found)
+        self.get(admin, "/api/accident", &query, &mut drop)
     }
 
     /// Finds the accident, or a list of choices. If the result has neither, there certainly is no candidate.

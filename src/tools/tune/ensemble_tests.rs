@@ -179,7 +179,7 @@ fn scraped(before: &str, after: &str) -> Member {
         state: "leader".into(),
         is_voter: Some(true),
         is_apache: false,
-        release: Some("0.7.0".into()),
+        release: Some(env!("CARGO_PKG_VERSION").into()),
         settings: Default::default(),
         directories: Some(["/data".into(), "/log".into()]),
         scrapes: Ok(([before.into(), after.into()], Duration::from_secs(2))),
@@ -207,7 +207,6 @@ fn only_the_time_between_the_scrapes_counts() {
     assert!(gap(&page(9000, 100, 50.0, 7.0), &page(800, 104, 51.0, 8.0)).contains("restarted"));
     assert!(gap("ringkeeper_is_leader 0", "ringkeeper_is_leader 1").contains("changed its role"));
     assert!(gap("", "ringkeeper_has_leader 0").contains("no leader"));
-    assert!(scraped(&page(9000, 100, 50.0, 7.0), &page(11_000, 4, 1.0, 8.0)).gap.unwrap().contains("srst"));
 }
 
 #[test]

@@ -138,10 +138,6 @@ impl Member {
         {
             return Err("restarted during the measurement".to_owned());
         }
-        // Only release 0.7 lets `srst` reset these.
-        if ["readlatency_count", "updatelatency_count"].iter().any(|it| after.get(it) < before.get(it)) {
-            return Err("had its counters reset by `srst` during the measurement".to_owned());
-        }
         if ["ringkeeper_has_leader", "ringkeeper_is_leader"].iter().any(|it| before.get(it) != after.get(it)) {
             return Err("changed its role during the measurement".to_owned());
         }

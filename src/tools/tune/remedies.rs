@@ -35,9 +35,7 @@ pub(super) fn describe(text: &mut Fragment, finding: &Finding<'_>, members: &[Me
                 "Change: let the followers commit early. Set this on {who}, and restart one at a time."
             ));
             text.item(format!("{EARLY_COMMIT_KEY}=true"));
-            text.sentence(
-                "Price: a restart. Every member must run ringkeeper 0.8 or later; see `ringkeeper help layout`.",
-            );
+            text.sentence("Price: a restart. Every member must run ringkeeper; see `ringkeeper help layout`.");
         }
         Cause::LeaderFarFromWriters => move_leader(text, servers[0], members, &quorum),
         Cause::FarQuorum => {

@@ -93,7 +93,7 @@ impl Member {
         let (options, admin, identity) = servers.one_member()?;
         let admin = admin.to_string();
         if identity.placement.is_none() {
-            return Err(format!("{admin} cannot move its threads; a search needs a running ringkeeper 0.8 or later"));
+            return Err(format!("{admin} cannot move its threads; a search needs a running ringkeeper server"));
         }
         let answer = http::request_logged_in(&options, &admin, "GET", "/placement").map_err(|it| it.to_string())?;
         let placements =

@@ -14,7 +14,7 @@ from pages import follow
 from machines import excused, leader, shell
 
 # What the first server does not know. The session secret cannot be introduced under clients.
-NEWER = {"apache": ("ringkeeper.", "metricsProvider."), "release": ("ringkeeper.adminUsesClientTls",), "build": ()}
+NEWER = {"apache": ("ringkeeper.", "metricsProvider."), "release": (), "build": ()}
 APACHE = "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n"
 
 

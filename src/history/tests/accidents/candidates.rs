@@ -59,7 +59,7 @@ fn a_busy_client_hides_no_other_run_and_a_short_list_says_so() {
     s.set(CULPRIT, "/app/a", s.fresh_value());
     (0..100).for_each(|_| s.set(APPLICATION, "/app/b", s.fresh_value()));
     let found = ask(&s);
-    assert_eq!((found.is_partial, found.choices.last().unwrap().last.session), (Some(true), CULPRIT));
+    assert_eq!((found.is_partial, found.choices.last().unwrap().last.session), (true, CULPRIT));
     assert!(found.choices.len() < 10);
 }
 
@@ -70,7 +70,7 @@ fn a_candidate_that_an_acl_hides_still_counts() {
     s.set(CULPRIT, "/app/private", s.fresh_value());
     s.set(OWNER, "/app/a", s.fresh_value());
     let found = s.server.source().last_accident(&at("/app"), Some(&s.server)).unwrap();
-    assert_eq!((found.accident, found.choices.len(), found.is_partial), (None, 1, Some(true)));
+    assert_eq!((found.accident, found.choices.len(), found.is_partial), (None, 1, true));
 }
 
 #[test]
@@ -80,14 +80,12 @@ fn the_runs_that_another_list_lacks_are_candidates() {
     let one = ask(&s);
     assert_eq!(one.clone().merge(one.clone(), &at("/app")), one);
     s.set(OWNER, "/app/a", b"repaired".to_vec());
-    let (path, limit) = ("/app".to_owned(), 100);
-    let all = Query { path, is_subtree: true, session: None, since: None, until: None, before: None, limit };
-    let changes = |query| LastAccident::of_changes(s.server.source().changes(&query, None).unwrap(), &at("/app"));
-    let newest = changes(Query { limit: 1, ..all.clone() });
-    assert_eq!((&newest.accident, newest.choices.len()), (&None, 1), "a list that was cut short");
-    for other in [changes(all), newest] {
+    let newest = s.server.source().last_accident(&AccidentQuery { session: Some(OWNER), ..at("/app") }, None).unwrap();
+    for other in [ask(&s), newest.into_partial()] {
+        let is_partial = other.is_partial;
         let merged = one.clone().merge(other, &at("/app"));
         assert_eq!(Vec::from_iter(merged.choices.iter().map(|it| it.last.session)), [OWNER, CULPRIT]);
+        assert_eq!(merged.is_partial, is_partial);
     }
 }
 

@@ -40,11 +40,10 @@ pub(super) struct SuggestArgs {
 
 pub(super) fn suggest(args: &SuggestArgs) -> Outcome {
     let answers = args.members.ask("/access/evidence").map_err(|why| fail(2, &why))?;
-    let of_members = Vec::from_iter(without_live_evidence(&answers));
     let (evidence, missing) = combine(answers).map_err(|why| fail(1, &sanitize(&why, "")))?;
     let mut suggestion = grants::suggest(&evidence);
     let of_missing = missing.iter().map(|it| format!("{} Its clients may not be allowed.", sanitize(it, "")));
-    suggestion.warnings.extend(of_missing.chain(of_members).map(Warning::narrow));
+    suggestion.warnings.extend(of_missing.map(Warning::narrow));
     let text = file::text(&suggestion, &evidence);
     if text.len() > FILE_BYTES_MAX {
         let why = "the suggested rules are too large for an access file. Write rules for larger subtrees by hand";
@@ -64,18 +63,6 @@ pub(super) fn suggest(args: &SuggestArgs) -> Outcome {
         true => Ok(()),
         false => Err(fail(1, &format!("the suggestion is incomplete. {}", sanitize(&missing.join(" "), "")))),
     }
-}
-
-/// A sentence about each member of 0.7.0. Release 0.9.0 deletes this function.
-fn without_live_evidence(answers: &Answers<Evidence>) -> impl Iterator<Item = String> {
-    answers.iter().filter(|(_, answer)| answer.as_ref().is_ok_and(|it| it.live.is_none())).map(|(id, _)| {
-        format!(
-            "{} runs a release before 0.8.0, and does not report its clients' sessions, ephemeral znodes and watches. A \
-             client that was running before the observation may be refused at its next start or failover. Upgrade the \
-             member and observe again, or restart each client while the members observe.",
-            member_name(id.as_deref())
-        )
-    })
 }
 
 /// The evidence of all members together, and a sentence about each member that has none.
@@ -98,11 +85,10 @@ fn combine(answers: Answers<Evidence>) -> Result<(Evidence, Vec<String>), String
             (Ok(next), Some(all)) if (&next.present, &next.candidate) == (&all.present, &all.candidate) => {
                 all.rows.extend(next.rows);
                 all.znodes.extend(next.znodes);
-                let (live, next_live) = (all.live.get_or_insert_default(), next.live.unwrap_or_default());
-                live.clients.extend(next_live.clients);
-                live.ephemerals.extend(next_live.ephemerals);
-                live.watches.extend(next_live.watches);
-                live.is_incomplete |= next_live.is_incomplete;
+                all.live.clients.extend(next.live.clients);
+                all.live.ephemerals.extend(next.live.ephemerals);
+                all.live.watches.extend(next.live.watches);
+                all.live.is_incomplete |= next.live.is_incomplete;
                 all.unlisted = all.unlisted.saturating_add(next.unlisted);
                 all.observed_ms = all.observed_ms.min(next.observed_ms);
                 all.unchanged_ms = all.unchanged_ms.min(next.unchanged_ms);

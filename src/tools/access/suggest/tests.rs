@@ -118,7 +118,7 @@ impl Member {
             present: Some(Rules { users: present.rules.users().cloned(), subtrees: subtrees.collect() }),
             rows: present.table().rows.into_iter().map(row).collect(),
             znodes: self.tree.iter().map(znode).collect(),
-            live: Some(Live { clients: self.clients.clone(), ..Live::default() }),
+            live: Live { clients: self.clients.clone(), ..Live::default() },
             ..Evidence::default()
         };
         let paths = Vec::from_iter(evidence.rows.iter().flat_map(|it| &it.paths).map(|it| it.path.clone()));

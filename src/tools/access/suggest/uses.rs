@@ -119,7 +119,7 @@ impl Uses {
                 evidence.unlisted
             )));
         }
-        if evidence.live.as_ref().is_some_and(|it| it.is_incomplete) {
+        if evidence.live.is_incomplete {
             let text = "Some sessions, ephemeral znodes or watches are left out, because there are too many or you may not \
                         see them. Check that the instances of each application have the same entries.";
             uses.warnings.insert(Warning::narrow(text.to_owned()));

@@ -135,7 +135,7 @@ fn only_a_bad_finding_of_a_console_degrades_and_its_text_stays_text() {
         let mut observed = ensemble("leader follower follower");
         let health = Ok(json!({ "findings": [{ "level": level, "title": "Disk", "detail": "\x1b[2J\nGOOD" }] }));
         let server = &mut observed.servers[1];
-        server.srvr.text = server.srvr.text.replace("abc", "ringkeeper-0.7.0");
+        server.srvr.text = server.srvr.text.replace("abc", concat!("ringkeeper-", env!("CARGO_PKG_VERSION")));
         server.admin =
             Ok(Admin { address: AdminAddress::with_default_port("h2"), identity: Identity::default(), health });
         let verdict = evaluate(&observed);

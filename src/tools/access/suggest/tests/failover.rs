@@ -1,6 +1,6 @@
 //! Standbys, clients that were running before the observation, and applications that only share a lock.
 
-use super::super::{combine, without_live_evidence};
+use super::super::combine;
 use super::*;
 
 const LATCH: &str = "_c_0f1e2d3c-aaaa-bbbb-cccc-0123456789ab-latch-";
@@ -222,13 +222,10 @@ fn an_idle_leaders_state_is_asked_about_whatever_the_election_is_called() {
 }
 
 #[test]
-fn a_member_of_the_last_release_is_named() {
-    let old = r#"{"present": {"users": null, "subtrees": {}}, "candidate": null, "rows": [], "unlisted": 0,
-        "observed_ms": 1, "unchanged_ms": 1, "znodes": {}}"#;
-    let old: Evidence = serde_json::from_str(old).unwrap();
-    let new = Evidence { live: Some(Live { is_incomplete: true, ..Live::default() }), ..old.clone() };
-    let answers = vec![(Some("1".to_owned()), Ok(old)), (Some("2".to_owned()), Ok(new))];
-    let said = Vec::from_iter(without_live_evidence(&answers));
-    assert!(matches!(&said[..], [it] if it.starts_with("Member 1 runs a release before 0.8.0")), "{said:?}");
-    assert!(combine(answers).unwrap().0.live.unwrap().is_incomplete);
+fn the_evidence_is_incomplete_if_that_of_one_member_is() {
+    let present = serde_json::from_str(r#"{"users": null, "subtrees": {}}"#).unwrap();
+    let whole = Evidence { present, ..Evidence::default() };
+    let cut = Evidence { live: Live { is_incomplete: true, ..Live::default() }, ..whole.clone() };
+    let answers = vec![(Some("1".to_owned()), Ok(whole)), (Some("2".to_owned()), Ok(cut))];
+    assert!(combine(answers).unwrap().0.live.is_incomplete);
 }
