@@ -22,7 +22,9 @@ def is_a_baseline(file: Path) -> None:
     with serving({1: folder / "data"}, False) as (server,):
         options = "--server", f"127.0.0.1:{server.port}", "--rounds", "2", "--save", folder / "new.json", "--json"
         said = json.loads(run(BINARY, "bench", "--baseline", baseline, *options))
-    print(said)
+    rates = [it["ops_per_s"] for it in saved["rounds"]]
+    expect(min(rates) - 1 <= said["ratios"]["ops_per_s"]["reference"] <= max(rates) + 1, f"the rates were {rates}: {said}")
+    expect(said["reference_name"] == saved["name"], f"the baseline has lost its name: {said}")
     # A run may lengthen its rounds on a slow machine.
     loads = [it["load"] | {"duration": None} for it in (saved, json.loads((folder / "new.json").read_text()))]
     expect(loads[0] == loads[1], f"the load was {loads[0]} and is {loads[1]}")
