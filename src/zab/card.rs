@@ -3,8 +3,7 @@
 //!
 //! With reconfiguration enabled, members share a random membership key. A leader sends it to its learners as a comment
 //! in the view of NEWLEADER. A server that has the key appends a card to each notification: its own hosts, signed with
-//! the key (HMAC-SHA256). Apache and earlier releases ignore both the comment and the bytes behind a notification's
-//! view.
+//! the key (HMAC-SHA256). Apache ignores both the comment and the bytes behind a notification's view.
 //!
 //! A valid card allows connections only from the hosts that it names. So a stolen card is useless from any other
 //! address. If a server is listed by host name, its card also has its current IP address, because DNS may not have that

@@ -15,8 +15,7 @@ use super::{Effects, Replica};
 /// The time that a wait allows for the last commit, and for an election.
 const COMMIT_MS_MAX: u64 = 8_000;
 
-/// The body of a forwarded request for [`EndAt::Once`]. An empty body, which earlier releases send, means
-/// [`EndAt::Expiry`].
+/// The body of a forwarded request for [`EndAt::Once`]. An empty body means [`EndAt::Expiry`].
 const AT_ONCE: &[u8] = &[1];
 
 /// The outcome of a request to end a session.
@@ -31,7 +30,7 @@ pub enum Ending {
     Unknown,
     /// There is no leader, or an epoch change or a restore is under way.
     NotNow,
-    /// The leader runs Apache or an earlier release, and would end the session at once. Nothing was forwarded.
+    /// The leader runs Apache, and would end the session at once. Nothing was forwarded.
     LeaderCannotWait,
 }
 

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The path comes last, because ringkeeper 0.1 reads only the file name at the end. That release writes only the path.
-//! Releases up to 0.7.0 do not write the second to the fourth line, and skip them when they read.
+//! Releases up to 0.7.0 do not write the second to the fourth line.
 //!
 //! While a server runs, the file keeps its length and fits into one disk sector. So it is overwritten in place.
 //!

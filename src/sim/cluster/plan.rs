@@ -166,7 +166,7 @@ pub(crate) struct Plan {
     pub(crate) backlog_bytes_max: Option<usize>,
     /// How long a member takes to rebuild its tree from disk. `None` means a random time of up to a tick.
     pub(crate) reload_us: Option<u64>,
-    /// The members generate a session secret. Otherwise they act like release 0.7, with ZooKeeper's passwords.
+    /// The members generate a session secret. Otherwise they use ZooKeeper's passwords.
     pub(crate) shares_secret: bool,
     /// A scripted scenario controls the clients, instead of the random workload.
     pub(crate) is_scripted: bool,

@@ -86,9 +86,6 @@ impl Secret {
     }
 
     /// The text of the file `session-secret`, which members also send each other.
-    ///
-    /// Release 0.7 takes the secret from the first line, and ignores the others. So a member that is rolled back to it
-    /// still accepts the passwords that clients have.
     pub fn to_text(&self) -> String {
         let mut text = format!("{}\nversion {}\n", self.phrase().unwrap_or_default(), self.version);
         match &self.older_sessions {

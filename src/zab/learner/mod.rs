@@ -27,6 +27,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid};
+use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::lease::{DURABLE, SECRET_NOTICE, TREE_COMPARED, Terms};
 use ringkeeper_wire::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
@@ -454,10 +455,7 @@ impl Learner {
                 Ok(())
             }
             (LearnerStage::Live, DURABLE) => {
-                // A leader of release 0.7 names no delay, and does not follow rule C6.
-                if let Some(delay) = data.first_chunk() {
-                    (self.leader_durable_zxid, self.reply_delay_us) = (packet.zxid, u64::from_be_bytes(*delay));
-                }
+                (self.leader_durable_zxid, self.reply_delay_us) = (packet.zxid, Reader::new(data).i64()? as u64);
                 Ok(())
             }
             (LearnerStage::Live, TOUCHES) => {

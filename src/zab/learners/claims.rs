@@ -104,15 +104,6 @@ impl Learners {
         true
     }
 
-    /// Answers [`MasterEffect::Sync`] with a pause, after which that effect is repeated. Returns false, and changes
-    /// nothing, if this link has had such a pause.
-    pub fn postpone_sync_once(&mut self, link: LinkId) -> bool {
-        let until = self.clock.now().plus_ms(self.sync_pause_ms());
-        let Some(learner) = self.links.get_mut(&link).filter(|it| !it.was_sync_postponed) else { return false };
-        (learner.sync_not_before, learner.was_sync_postponed) = (Some(until), true);
-        true
-    }
-
     /// The pause must end well within initLimit. Otherwise the learner could time out each time, just as its
     /// synchronization begins.
     fn sync_pause_ms(&self) -> u64 {

@@ -113,8 +113,6 @@ pub(crate) struct LearnerLink {
     pub(super) id_claim: Option<IdClaim>,
     /// The end of the pause before its synchronization.
     pub(super) sync_not_before: Option<Instant>,
-    /// The caller has already postponed this link's synchronization.
-    pub(super) was_sync_postponed: bool,
     /// Its last logged zxid, from ACKEPOCH.
     pub last_zxid: Zxid,
     /// A synchronization that is not sent yet, and the packets that wait behind it.
@@ -191,7 +189,6 @@ impl LearnerLink {
             partial_bytes: 0,
             id_claim: None,
             sync_not_before: None,
-            was_sync_postponed: false,
             last_zxid: Zxid::ZERO,
             backlog: None,
             has_backlog_overflowed: false,

@@ -33,7 +33,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, Throttle};
 use ringkeeper_wire::codec::Malformed;
 use ringkeeper_wire::codec::stamp::{Identity, Stamp};
-use ringkeeper_wire::codec::vote::{self, Notification, PeerState, Preamble, PreambleVersion};
+use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion};
 use ringkeeper_wire::marks::mark;
 
 use self::peer::{ElectionLink, Peer};
@@ -375,17 +375,11 @@ impl Mesh {
                     if let Some(theirs) = stamp.foreign_to(own) {
                         return self.reject_foreign(from, link, theirs, now, ids, out);
                     }
-                    let decoded = Notification::decode(payload);
                     if let Some(peer) = self.peers.get_mut(&from) {
                         peer.foreign = None;
-                        // Release 0.7 sends no stamp without an identity. But Apache never votes in round 0, as a
-                        // newcomer or a question does.
-                        let is_round_zero =
-                            |it: &Notification| it.state == PeerState::Looking && it.election_epoch == 0;
-                        peer.is_ringkeeper =
-                            Some(Stamp::is_in_notification(payload) || decoded.as_ref().is_ok_and(is_round_zero));
+                        peer.is_ringkeeper = Some(Stamp::is_in_notification(payload));
                     }
-                    match decoded {
+                    match Notification::decode(payload) {
                         Ok(notification) => out.push(MeshEffect::Notification { from, notification }),
                         Err(fault) => decode_error = Some(fault),
                     }

@@ -8,7 +8,6 @@ use crate::telling::listening;
 
 const FOLLOWER: usize = 1;
 const LEADER: usize = 3;
-const STAMP: &str = "every vote has a stamp";
 /// A word of the warning with which the leader refuses a learner.
 const REFUSAL: &str = "dropped";
 
@@ -73,23 +72,11 @@ fn a_member_that_returns_as_apache_gets_no_ttl_znode() {
 /// The stage stores no ensemble identity, so only the empty stamp tells its members from Apache.
 #[test]
 fn a_member_without_an_identity_joins_at_once() {
-    holds_only_with(STAMP, |stage| {
+    holds_only_with("every vote has a stamp", |stage| {
         stage.kill(FOLLOWER);
         create_ttl_znode(stage);
         stage.start(FOLLOWER);
         stage.run(800);
         has_ttl_znode(stage, FOLLOWER)
-    });
-}
-
-#[test]
-fn a_member_that_sends_no_stamp_is_never_refused() {
-    holds_only_with("a doubtful learner has time to probe", |stage| {
-        stage.kill(FOLLOWER);
-        create_ttl_znode(stage);
-        marks::switch_off(STAMP);
-        stage.start(FOLLOWER);
-        stage.run(3000);
-        has_ttl_znode(stage, FOLLOWER) && !stage.telling.has(REFUSAL)
     });
 }

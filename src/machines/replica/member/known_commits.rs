@@ -326,7 +326,7 @@ impl FollowHandler<'_> {
     }
 
     /// Checks the text of NEWLEADER, before a snapshot is written. Later writes can hide a loss from
-    /// [`Self::check_snapshot`], but not from this check. Apache and 0.7 send no ends.
+    /// [`Self::check_snapshot`], but not from this check. Apache sends no ends.
     pub(super) fn check_epoch_ends(&mut self, text: &str, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let commits = &mut self.ensemble.commits;
         let ends = text.lines().find_map(|line| EpochEnds::parse(line.strip_prefix(EPOCH_ENDS)?));

@@ -33,7 +33,7 @@ pub enum Stance {
     Migrating,
     /// It has `ringkeeper.sessionSecret=none`.
     Declining,
-    /// It sends no notice: it runs Apache or an earlier release, or has a configured secret.
+    /// It sends no notice: it runs Apache, or has a configured secret.
     Unable,
 }
 

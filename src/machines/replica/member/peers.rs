@@ -27,8 +27,8 @@ impl Ensemble {
     pub(crate) fn forwards_to_apache(&self, learner: &Learner) -> bool {
         let leader = self.voting.leader();
         // `learner.leader()` is the other end of the link, which may be an observer master. The real leader can then be
-        // judged only by its vote. But release 0.7 without an identity votes like Apache too. So also require
-        // `is_mixed`, by which the lease says that some member lacks ringkeeper's extensions.
+        // judged only by its last vote, which may date from before its migration. So also require `is_mixed`, by which
+        // the lease says that some member lacks ringkeeper's extensions.
         let is_via_master = learner.leader() != leader;
         let is_mixed = learner.terms().is_some_and(|terms| terms.is_mixed);
         learner.leader_ability() == Ability::PlainZab
@@ -37,12 +37,7 @@ impl Ensemble {
 
     /// Whether a member's last vote shows that it runs Apache. This works even if it has no link to this leader.
     fn has_voted_as_apache(&self, member: ServerId) -> bool {
-        // A vote of release 0.7 looks like Apache's until it has the ensemble's identity. So a vote counts only if its
-        // sender should have that identity, or if Apache has been met in this ensemble.
-        let should_have_identity = self.identity().is_some() && self.settings.view.is_voter(member);
-        let is_vote_conclusive = should_have_identity || self.peers.has_met_plain_zab;
-        let is_known_ringkeeper = self.peers.of(member) > Ability::PlainZab;
-        is_vote_conclusive && self.voting.votes_like_apache(member) && !is_known_ringkeeper
+        self.voting.votes_like_apache(member) && self.peers.of(member) <= Ability::PlainZab
     }
 
     /// Updates `peers` from the leader's links. Called at each tick, and before a long write is ordered.

@@ -26,10 +26,7 @@ const WOULD_DELETE_TTL_ZNODES: &str = "the learner runs Apache ZooKeeper, which 
      extendedTypesEnabled=true; add that line to zoo.cfg on every member, or delete the TTL znodes";
 
 impl Member {
-    /// Returns whether a learner whose data ends at `last` may be synchronized now.
-    ///
-    /// A member of release 0.7 that has no ensemble identity looks like Apache at first. But it probes a silent leader
-    /// (rule S5), which Apache never does. So a doubtful learner is left waiting once, before its link is closed.
+    /// Returns whether a learner whose data ends at `last` may be synchronized. If not, closes its link.
     pub(super) fn admit_beside_ttl_znodes(
         &mut self,
         link: LinkId,
@@ -38,9 +35,7 @@ impl Member {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some(learners) = self.role.learners() else { return true };
-        let is_doubtful = self.ensemble.would_pass_ttl_znodes_to_apache(learners, (link, server), last, &cx.core.tree);
-        let is_refused =
-            is_doubtful && !(mark("a doubtful learner has time to probe") && learners.postpone_sync_once(link));
+        let is_refused = self.ensemble.would_pass_ttl_znodes_to_apache(learners, (link, server), last, &cx.core.tree);
         if is_refused {
             cx.steps.master(|out| learners.drop_link(link, WOULD_DELETE_TTL_ZNODES, out));
         }
@@ -50,7 +45,7 @@ impl Member {
             }
             self.ensemble.review_ttl_creates(leader, cx.core);
         }
-        !is_doubtful
+        !is_refused
     }
 }
 

@@ -255,7 +255,7 @@ impl Member {
             _ = self.epoch_change.ask_successor(Some(better), Some(leader), cx);
             return;
         }
-        // A voter that follows without a comparison runs Apache or 0.7.
+        // A voter that follows without a comparison runs Apache.
         let (silent, absent): (Vec<_>, Vec<_>) = voters
             .into_iter()
             .filter(|voter| !trust.comparisons.contains_key(voter))

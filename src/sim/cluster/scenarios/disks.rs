@@ -190,7 +190,7 @@ fn power_fails_again_before_a_start_has_noted_what_it_found() {
 fn a_burst_fills_all_disks_before_its_snapshots_are_committed() {
     let plan = Plan { disk_bytes: Some(100 << 20), disk_files: Some(10), ..fault_free_plan() };
     scenario(&plan, "a full member without a leader keeps one snapshot", Invariant(39), |s| {
-        marks::switch_off("a known commit outlasts its leader"); // As after a restart on data of 0.7.0.
+        marks::switch_off("a known commit outlasts its leader"); // As after a restart without a recorded commit.
         for _ in 0..3 {
             let [leader] = s.roles();
             s.connect_to(leader)?;
@@ -450,7 +450,7 @@ fn writes_fill_all_disks_while_the_first_snapshot_is_read_back() {
 fn a_verification_on_full_disks_outlasts_the_members_roles() {
     let plan = Plan { disk_bytes: Some(100 << 20), ..fault_free_plan() };
     scenario(&plan, "a purge does not hide the wait for space", Invariant(39), |s| {
-        marks::switch_off("a known commit outlasts its leader"); // As after a restart on data of 0.7.0.
+        marks::switch_off("a known commit outlasts its leader"); // As after a restart without a recorded commit.
         let members: [usize; 3] = s.roles();
         s.connect_to(members[0])?;
         for _ in 0..4 {

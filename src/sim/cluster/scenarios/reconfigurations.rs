@@ -49,7 +49,7 @@ fn must_commit_within(s: &mut Script, after: Epoch, ms: u64) -> Step {
 }
 
 /// The removal of a near voter is pending, so every quorum needs the distant voter, which has the longest log.
-/// Without the marked branch, and with the fixed wait of 0.7.0, invariant 39 fails (an election terminates).
+/// Without the marked branch, and with a fixed wait for a better vote, invariant 39 fails (an election terminates).
 #[test]
 fn the_only_voter_that_can_lead_is_far_away() {
     scenario(&plan_of(3), "an election needs both views", Invariant(39), |s| {

@@ -90,7 +90,7 @@ impl Expiry {
             let is_on_open_link = matches!(owner, Some(Owner::Learner(link)) if learners.has(link));
             if !is_on_open_link {
                 // Rule E2: the client's member is unknown or disconnected, and may have served it under an earlier
-                // leader. Count the silence only from when that must have ended. A leader of an earlier release may also
+                // leader. Count the silence only from when that must have ended. An Apache leader may also
                 // have granted a longer timeout than it has logged, so use the longest timeout on record.
                 silent_ms = silent_ms.min(cx.now.mono.millis_since(self.earlier_leader_until));
                 timeout_ms = timeout_ms.max(touches.longest_timeout_ms(session).unwrap_or(0));

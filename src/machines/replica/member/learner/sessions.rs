@@ -102,7 +102,7 @@ impl FollowHandler<'_> {
         let is_known_here = core.sessions.table.contains(session);
         match requester {
             Requester::Client(origin) if valid && is_known_here => {
-                // Rule T2: an Apache leader, or one of an earlier release, logs no raised timeout.
+                // Rule T2: an Apache leader logs no raised timeout.
                 let timeout_ms = core.sessions.table.timeout_ms(session).map_or(timeout_ms, |ms| ms.min(timeout_ms));
                 core.transfer_session(session, Owner::Conn(origin));
                 core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms);

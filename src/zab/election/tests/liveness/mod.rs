@@ -70,7 +70,7 @@ fn up_to_five_voters_elect_a_leader_after_other_faults() {
     assert_eq!(stuck_seed(tier::seeds(3_000)).map(|seed| (seed, format!("{:?}", drawn_world(seed)))), None);
 }
 
-/// The removal of a near voter is pending, and the distant voter has the longest log. With the rules of 0.7.0, the near
+/// The removal of a near voter is pending, and the distant voter has the longest log. Without the marked rules, the near
 /// voters elect each other for ever.
 #[test]
 fn an_election_by_one_view_with_a_fixed_wait_never_ends() {
