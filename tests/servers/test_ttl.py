@@ -28,11 +28,18 @@ def test_export_keeps_ttl_znodes_or_refuses(ensemble, tmp_path):
     assert has(server, "/ttl")
 
 
-def test_a_ringkeeper_ensemble_creates_ttl_znodes_while_a_member_is_down(ensemble):
-    three = ensemble(3, observers=["ringkeeper"])
+@pytest.mark.parametrize("secret", ["", "none", "a configured secret of this ensemble"], ids=["generated", "none", "configured"])
+def test_a_ringkeeper_ensemble_creates_ttl_znodes_while_a_member_is_down(ensemble, secret):
+    three = ensemble(3, observers=["ringkeeper"], settings=f"ringkeeper.sessionSecret={secret}\n" * bool(secret))
+    assert is_created(three.leader(), "/while-all-run")
+    with three.leader().connect() as client:
+        client.delete("/while-all-run")
+    three.settle()
     three[4].stop()
     (first := three.leader()).kill()
     assert is_created(three.leader(), "/after-an-election")
+    with three.leader().connect() as client:
+        client.delete("/after-an-election")
     others = [it for it in three.voters if it is not first]
     for member in others:
         member.stop()
@@ -61,6 +68,11 @@ def test_no_ttl_znode_is_created_beside_apache(ensemble, role):
     mixed[3].stop()
     assert not is_created(mixed[1], "/while-it-is-down")
     assert "RK4041" in mixed.leader().log.read_text()
+    for member in mixed[1], mixed[2]:
+        member.stop()
+    for member in mixed[1], mixed[2]:
+        member.launch()
+    assert not is_created(mixed.leader(), "/after-a-restart")
     mixed.replace(mixed[3], "ringkeeper", "network")
     mixed.wait_serving()
     assert is_created(mixed[1], "/after-the-migration")

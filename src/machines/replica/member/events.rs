@@ -148,7 +148,7 @@ impl Member {
                 // For ClickHouse Keeper's clients: its feature flags, and a voter's request to lead.
                 keeper::tick(leader, &mut member.clients, &mut member.epoch_change, cx);
                 member.ensemble.review_peers(leader, cx.core);
-                member.ensemble.review_ttl_creates(leader, cx.core);
+                member.ensemble.review_ttl_creates(leader, member.shared_secret.as_ref(), cx.core);
             }
         });
         // The timers of a member without a leader.

@@ -18,6 +18,7 @@ use ringkeeper_zab::{Leader, Learners};
 use super::Member;
 use super::ensemble::Ensemble;
 use super::events::Context;
+use super::passwords::SharedSecret;
 use super::role::Role;
 use crate::replica::core::Core;
 
@@ -43,7 +44,7 @@ impl Member {
             if is_refused {
                 leader.note_apache(server);
             }
-            self.ensemble.review_ttl_creates(leader, cx.core);
+            self.ensemble.review_ttl_creates(leader, self.shared_secret.as_ref(), cx.core);
         }
         !is_refused
     }
@@ -51,14 +52,26 @@ impl Member {
 
 impl Ensemble {
     /// Decides whether TTL znodes may be created. Call before a learner gets data, and before the first write.
-    pub(crate) fn review_ttl_creates(&self, leader: &Leader, core: &mut Core) {
+    pub(crate) fn review_ttl_creates(&self, leader: &Leader, secret: Option<&SharedSecret>, core: &mut Core) {
         let doubtful =
-            if self.tuning.apache_keeps_ttl_znodes { None } else { self.possible_apache(leader, &core.tree) };
+            if self.tuning.apache_keeps_ttl_znodes { None } else { self.possible_apache(leader, secret, &core.tree) };
         core.possible_apache = doubtful.filter(|_| mark("no TTL znode is created beside Apache"));
     }
 
+    /// Whether the stored state suggests that a member ran ringkeeper when it was last seen, also by another process.
+    fn has_seen_only_ringkeeper(&self, secret: Option<&SharedSecret>, tree: &Tree) -> bool {
+        let has_met_all = match secret.filter(|it| !it.is_declined_anywhere()) {
+            // It comes into force only when every member can use it, and an Apache member suspends it (rules W2, W3).
+            Some(shared) => shared.secret.is_in_force(),
+            // This only shows that every voter has been up. The second rule keeps out one that runs Apache.
+            None => self.voting.credentials.is_agreed(),
+        };
+        // If TTL znodes exist, no member was Apache when they were created, or it has the setting as a flag.
+        tree.ttl_count() > 0 || has_met_all && mark("a restart does not forget that no member runs Apache")
+    }
+
     /// A member that is not known to run ringkeeper.
-    fn possible_apache(&self, leader: &Leader, tree: &Tree) -> Option<ServerId> {
+    fn possible_apache(&self, leader: &Leader, secret: Option<&SharedSecret>, tree: &Tree) -> Option<ServerId> {
         let (learners, mesh) = (leader.learners(), self.voting.mesh());
         let is_doubtful_link = |(link, server): &(LinkId, ServerId)| {
             learners.is_mixed(*link) || !(learners.shows_ringkeeper(*link) || mesh.is_ringkeeper(*server) == Some(true))
@@ -69,11 +82,10 @@ impl Ensemble {
         let is_absent = |id: &ServerId| *id != self.settings.me && learners.servers().all(|(_, linked)| linked != *id);
         let is_doubtful = |id: &ServerId| match (mesh.is_ringkeeper(*id), leader.ability_of(*id)) {
             (Some(true), _) => false,
-            // Nothing is known, as after a restart. If TTL znodes exist, the member was not Apache when they were
-            // created, or has the setting as a flag. An observer of an observer master never connects to the leader.
+            // This process knows nothing of it. An observer of an observer master never connects to the leader.
             (None, Ability::Unknown) => {
                 let may_have_master = self.settings.observer_master_port.is_some() && !self.settings.view.is_voter(*id);
-                tree.ttl_count() == 0 && !may_have_master
+                !may_have_master && !self.has_seen_only_ringkeeper(secret, tree)
             }
             (_, ability) => ability <= Ability::PlainZab,
         };

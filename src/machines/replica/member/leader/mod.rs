@@ -156,7 +156,7 @@ impl Member {
         if is_tree_wrong {
             self.clients.give_up_hold("this server's tree is wrong", &mut self.epoch_change, cx);
         }
-        self.ensemble.review_ttl_creates(leader, cx.core);
+        self.ensemble.review_ttl_creates(leader, self.shared_secret.as_ref(), cx.core);
         // Decide whether to advertise ClickHouse Keeper's write operations, before clients connect.
         keeper::tick(leader, &mut self.clients, &mut self.epoch_change, cx);
         self.clients.serve(if serves && !is_tree_wrong { Service::Everybody } else { Service::Nobody }, cx);
