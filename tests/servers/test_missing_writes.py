@@ -130,6 +130,34 @@ def test_the_runbook_gets_the_writes_back(ensemble, tmp_path, newer_count):
     assert (names(three[2]), on_disk(desk, *three[2].data.glob("ringkeeper/replaced.*"))) == (LOST, LOST | newer)
 
 
+@pytest.mark.parametrize("others", ["ringkeeper", "apache39"])
+def test_sessions_that_the_others_lack_keep_no_member_out(ensemble, others):
+    """As after a restore of volume snapshots that were taken a few seconds apart."""
+    three = ensemble(["ringkeeper", others, others], start=False, tick=500)
+    start(three, *three.members)
+    with three[1].connect() as client:
+        client.create("/app")
+    write(three[1], {"common"})
+    three.settle()
+    stop(*three.members)
+    roll_back = copy_disks(three[2], three[3])
+    start(three, *three.members)
+    for _ in range(10):
+        names(three[1])
+    three.settle()
+    wait_for("the commits are recorded", lambda: is_recorded(three[1]), 30)
+    stop(*three.members)
+    roll_back()
+    start(three, three[2], three[3])
+    write(three[2], {"newer"})
+    for _ in range(2):
+        three[1].stop()
+        start(three, three[1])
+        assert names(three[1]) == {"common", "newer"} and "RK3120" not in three[1].words
+    # Apache does not say where its epochs have ended, so nothing proves that it has the last write.
+    assert len(list(three[1].data.glob("ringkeeper/replaced.*"))) == (others == "apache39")
+
+
 def test_a_member_without_an_identity_logs_nothing_on_top_of_the_writes(ensemble):
     """As in an ensemble whose voters have never all been up together."""
     desk = Desk(three := ensemble(3, start=False))

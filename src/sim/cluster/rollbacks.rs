@@ -18,6 +18,15 @@ pub(super) struct LostWrites {
     is_reported: bool,
     /// Its files have got their second names.
     is_set_aside: bool,
+    /// The transactions changed no znode. So the member must give them up by itself, and keep no files for them.
+    changed_nothing: bool,
+}
+
+impl LostWrites {
+    #[cfg(test)]
+    pub(super) fn that_changed_nothing() -> LostWrites {
+        LostWrites { changed_nothing: true, ..LostWrites::default() }
+    }
 }
 
 impl<M: Machine> Cluster<M> {
@@ -31,6 +40,9 @@ impl<M: Machine> Cluster<M> {
         let Some(replica) = this.server.as_mut().and_then(|server| server.machine.replica()) else { return Ok(()) };
         if let Some(lost) = &mut this.file_faults.lost_writes {
             lost.is_reported |= replica.missing_writes().is_some();
+            if lost.changed_nothing && (lost.is_reported || lost.is_set_aside) {
+                return Err(violation!([80], "member {member} takes transactions that changed no znode for writes"));
+            }
             return match lost.is_reported && replica.leads() {
                 true => Err(violation!([80], "member {member} is elected, although it lacks the ensemble's writes")),
                 false => Ok(()),
@@ -68,7 +80,7 @@ impl<M: Machine> Cluster<M> {
     /// Call when a snapshot has replaced a member's data.
     pub(super) fn check_replacement_loses_nothing(&mut self, member: usize) -> Result<(), Failure> {
         match self.members[member].file_faults.lost_writes.take() {
-            Some(LostWrites { is_set_aside: false, .. }) => {
+            Some(LostWrites { is_set_aside: false, changed_nothing: false, .. }) => {
                 Err(violation!([80], "member {member} replaces the only copy of committed writes"))
             }
             _ => Ok(()),

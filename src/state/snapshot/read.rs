@@ -72,8 +72,9 @@ pub fn load_with(
 ) -> Result<Loaded, SnapshotError> {
     let mut loader = Tree::loader(rules);
     let Metadata { head, sessions, offset } = SnapshotReader::begin(source)?.end(&mut loader, decoder)?;
-    let tree = loader.finish(additional).map_err(|what| SnapshotError::Bad { offset, what })?;
+    let mut tree = loader.finish(additional).map_err(|what| SnapshotError::Bad { offset, what })?;
     let SnapshotHead { zxid, wall, digest, max_session, floor, journal, .. } = head;
+    tree.on_loaded(zxid);
     Ok(Loaded { tree, sessions, zxid, max_session, digest, wall, floor, journal })
 }
 

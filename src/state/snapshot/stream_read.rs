@@ -155,7 +155,8 @@ impl StreamReader {
         if !self.is_finished() {
             return Err(bad("the snapshot is incomplete".into()));
         }
-        let tree = self.loader.finish(0).map_err(bad)?;
+        let mut tree = self.loader.finish(0).map_err(bad)?;
+        tree.on_loaded(zxid);
         let digest = tree.digest();
         Ok(Loaded {
             tree,

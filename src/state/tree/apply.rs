@@ -36,7 +36,7 @@ impl Tree {
             Txn::SetData { path, data, version } | Txn::Reconfig { path, data, version } => {
                 self.set_data(header, path, data.as_deref(), *version, changes)
             }
-            Txn::SetAcl { path, acl, version } => self.set_acl(path, acl, *version, changes),
+            Txn::SetAcl { path, acl, version } => self.set_acl(header.zxid, path, acl, *version, changes),
             Txn::Multi(_) if txn.is_failed_multi() => Ok(()),
             Txn::Multi(ops) => self.apply_all(header, ops, changes),
             Txn::CreateSession { timeout_ms } => {
@@ -226,7 +226,15 @@ impl Tree {
         Ok(())
     }
 
-    fn set_acl(&mut self, path: &str, acl: &[Acl], version: i32, changes: &mut Changes) -> Result<(), ErrorCode> {
+    fn set_acl(
+        &mut self,
+        zxid: Zxid,
+        path: &str,
+        acl: &[Acl],
+        version: i32,
+        changes: &mut Changes,
+    ) -> Result<(), ErrorCode> {
+        self.acls_set_through = self.acls_set_through.max(zxid);
         let slot = self.slot_of(path).ok_or(ErrorCode::NoNode)?;
         self.put_acl(slot, acl, version, changes);
         Ok(())

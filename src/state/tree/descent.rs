@@ -67,6 +67,22 @@ impl Tree {
         found
     }
 
+    /// Call for a tree that was read from a snapshot at `zxid`, which does not show when an ACL was set.
+    pub(crate) fn on_loaded(&mut self, zxid: Zxid) {
+        self.acls_set_through = zxid;
+    }
+
+    /// A zxid after which no transaction has changed a znode. Visits every znode. A deletion shows in the pzxid of the
+    /// nearest ancestor that is left.
+    pub fn last_change(&self) -> Zxid {
+        let of_znode = |node: Node<'_>| {
+            let first_aversion = if node.path() == path::CONFIG { -1 } else { 0 };
+            let acl_set = if node.znode().aversion() == first_aversion { Zxid::ZERO } else { self.acls_set_through };
+            node.znode().mzxid().max(node.pzxid()).max(acl_set)
+        };
+        self.below(ROOT).map(|slot| of_znode(self.node_at(slot))).fold(of_znode(self.node_at(ROOT)), Zxid::max)
+    }
+
     /// Whether any znode of a user is in both trees.
     pub fn shares_users_znodes_with(&self, other: &Tree) -> bool {
         // A znode cannot outlive its parent, so the top level is enough.
@@ -174,6 +190,46 @@ mod tests {
         }
         let with_uncommitted_sibling = after(common(), 4, "+/a/d +/a/e");
         assert_eq!(common().contradicts(&with_uncommitted_sibling, Zxid(4), true), Some(Zxid(4)..=Zxid(4)));
+    }
+
+    #[test]
+    fn every_change_of_a_znode_raises_the_last_change() {
+        for writes in ["+/d", "=/c", "=/", "!/c", "!/", "-/c", "+/d -/d", "!/c -/c", "-/a/b -/a", "!/zookeeper/config"]
+        {
+            let last = 3 + writes.split(' ').count() as i64;
+            assert_eq!(after(common(), 4, writes).last_change(), Zxid(last), "{writes}");
+        }
+        let check = || Txn::Check { path: "/c".into(), version: 0 };
+        let set = || Txn::SetData { path: "/c".into(), data: None, version: 1 };
+        let (kind, acl) = (CreateKind::Plain { two: false, ephemeral: true }, open_acl().to_vec().into());
+        let (mut tree, mut last) = (common(), Zxid(3));
+        let txns = [
+            (Txn::CreateSession { timeout_ms: 1 }, false),
+            (Txn::Error { code: -110 }, false),
+            (Txn::Multi(vec![]), false),
+            (Txn::Multi(vec![check()]), false),
+            (Txn::Multi(vec![set(), Txn::Error { code: -110 }]), false),
+            (Txn::CloseSession { ephemerals: None }, false),
+            (Txn::Multi(vec![check(), set()]), true),
+            (Txn::Reconfig { path: path::CONFIG.into(), data: None, version: -1 }, true),
+            (Txn::Create { kind, path: "/e".into(), data: None, acl, parent_cversion: -1 }, true),
+            (Txn::CloseSession { ephemerals: None }, true),
+        ];
+        for ((txn, is_change), zxid) in txns.into_iter().zip((4..).map(Zxid)) {
+            let header = TxnHeader { session: SessionId(1), cxid: Xid(0), zxid, time: WallMs(0) };
+            tree.apply(&header, &txn, &mut Default::default()).unwrap();
+            last = if is_change { zxid } else { last };
+            assert_eq!(tree.last_change(), last, "{txn:?}");
+        }
+    }
+
+    #[test]
+    fn a_snapshot_hides_only_when_an_acl_was_set() {
+        for (writes, last) in [("=/c", 4), ("!/c", 9)] {
+            let mut tree = after(common(), 4, writes);
+            tree.on_loaded(Zxid(9));
+            assert_eq!(tree.last_change(), Zxid(last), "{writes}");
+        }
     }
 
     #[test]

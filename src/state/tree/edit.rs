@@ -107,6 +107,7 @@ impl Tree {
         let Ok(at) = self.undo.checkpoints.binary_search_by_key(&zxid, |(zxid, _)| *zxid) else { return false };
         self.undo.checkpoints.truncate(at + 1);
         self.undo_since(self.undo.checkpoints[at].1);
+        self.acls_set_through = self.acls_set_through.min(zxid);
         true
     }
 

@@ -47,6 +47,8 @@ pub struct Tree {
     pub(super) digests: Digests,
     /// Whether this is a shard's copy. A copy has no digest, quota paths or ACL reference counts.
     pub(super) is_shard_copy: bool,
+    /// No setACL has a higher zxid. It leaves none in its znode.
+    pub(super) acls_set_through: Zxid,
     /// The undo log (`edit.rs`).
     pub(super) undo: Undo,
     /// The progress of the snapshot that is being written, if any.
@@ -84,6 +86,7 @@ impl Tree {
             long_values: LongValues::default(),
             digests: Digests::default(),
             is_shard_copy: false,
+            acls_set_through: Zxid::ZERO,
             undo: Undo::default(),
             snapshot_walk: None,
         }
@@ -129,6 +132,7 @@ impl Tree {
             long_values: self.long_values.clone(),
             digests: Digests::default(),
             is_shard_copy: true,
+            acls_set_through: self.acls_set_through,
             undo: Undo::default(),
             snapshot_walk: None,
         }

@@ -251,9 +251,16 @@ impl DiskHandler<'_> {
     }
 
     /// Like [`DiskHandler::replace_on_disk`], for a lineage that contains all committed transactions of the old
-    /// lineage. The old files stay readable for `ringkeeper history`.
-    pub(crate) fn replace_on_disk_keeping_history(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+    /// lineage, or those up to `end`. The old files stay readable for `ringkeeper history`.
+    pub(crate) fn replace_on_disk_keeping_history(
+        &mut self,
+        end: Option<Zxid>,
+        epoch: i64,
+        now: Now,
+        out: &mut Effects,
+    ) {
         let mut earlier = self.storage.durable_range();
+        earlier.through = end.map_or(earlier.through, |end| end.min(earlier.through));
         // The old journal may end with transactions that have just been truncated. The history must not show them.
         if earlier.through > self.zxids.proposed && mark("the kept past ends at the truncation") {
             earlier.through = self.zxids.proposed;

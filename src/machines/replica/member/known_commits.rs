@@ -3,6 +3,8 @@
 //! A quorum of outdated disks can elect a leader that lacks such writes. That leader's TRUNC or SNAP would destroy what
 //! may be the only copy. So a learner checks both before it changes its memory or its disk. If writes are missing, it
 //! refuses the leader, and stays out of the ensemble until the operator runs `ringkeeper rejoin`.
+//!
+//! Transactions that changed no znode are no writes. If only those are missing, the learner yields.
 
 use ringkeeper_state::mail::MissingWrites;
 use ringkeeper_state::snapshot::Loaded;
@@ -41,6 +43,8 @@ pub(crate) struct KnownCommits {
     leaders_epoch_ends: EpochEnds,
     /// The tag of the epoch that this member leads.
     tag: u16,
+    /// While a leader's snapshot is in memory: the last change of the tree that is on the disk.
+    last_change_on_disk: Option<Zxid>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +52,9 @@ enum Standing {
     Agreed,
     /// Since this time, an Apache leader has been behind within its own epoch. It may not have applied its commits yet.
     LeaderLags(Instant),
+    /// A leader lacks commits, but none that changed a znode. Only a snapshot may replace them, because it can be
+    /// compared with the tree, and changes no file before it has passed.
+    Yields,
     /// A leader without a quorum lacks writes. This member votes for any other server, so that the majority decides.
     Contested(MissingWrites),
     /// A quorum follows a leader that lacks writes, and may acknowledge newer ones. This member's election could erase
@@ -81,6 +88,7 @@ impl KnownCommits {
             epoch_ends,
             leaders_epoch_ends: EpochEnds::default(),
             tag: 0,
+            last_change_on_disk: None,
         }
     }
 
@@ -89,7 +97,7 @@ impl KnownCommits {
         let missing = match self.standing {
             Standing::StaysOut(missing) => Some(missing),
             Standing::Released { stayed_out_for, .. } => stayed_out_for,
-            Standing::Agreed | Standing::LeaderLags(_) | Standing::Contested(_) => None,
+            Standing::Agreed | Standing::LeaderLags(_) | Standing::Yields | Standing::Contested(_) => None,
         };
         (self.is_tracked.then_some(self.through), missing.map(|missing| missing.after))
     }
@@ -102,7 +110,7 @@ impl KnownCommits {
     pub(crate) fn missing(&self) -> Option<MissingWrites> {
         match self.standing {
             Standing::Contested(missing) | Standing::StaysOut(missing) => Some(missing),
-            Standing::Agreed | Standing::LeaderLags(_) | Standing::Released { .. } => None,
+            Standing::Agreed | Standing::LeaderLags(_) | Standing::Yields | Standing::Released { .. } => None,
         }
     }
 
@@ -112,6 +120,23 @@ impl KnownCommits {
 
     pub(crate) fn is_released(&self) -> bool {
         matches!(self.standing, Standing::Released { .. })
+    }
+
+    pub(crate) fn yields(&self) -> bool {
+        self.standing == Standing::Yields
+    }
+
+    /// A zxid after which nothing in this member's lineage has changed a znode. May visit every znode.
+    fn last_change(&self, core: &Core) -> Zxid {
+        self.last_change_on_disk.unwrap_or_else(|| {
+            // The oldest snapshot may be a restore, which changes znodes without leaving its zxid in them. But a restore
+            // is the last zxid of its epoch.
+            let (oldest, last) = (core.storage.snapshots.oldest().unwrap_or_default(), core.zxids.proposed);
+            let restore =
+                if oldest < last && oldest.epoch() == last.epoch() { Epoch::of(last).begin() } else { oldest };
+            let in_tree = core.tree.last_change();
+            if restore > in_tree && mark("a restore is a change") { restore } else { in_tree }
+        })
     }
 
     /// The zxid up to which a snapshot is compared with this member's tree. Dropping later proposals is normal, and no
@@ -147,19 +172,33 @@ impl KnownCommits {
         format!("\n{EPOCH_ENDS}{ends}\n")
     }
 
-    /// The state in memory is now a leader's snapshot, or is again the state on the disk.
-    pub(crate) fn set_has_snapshot(&mut self, is_snapshot: bool) {
+    /// A leader's snapshot is about to replace the state in memory, whose last change is `last_change`.
+    fn on_snapshot(&mut self, last_change: Zxid) {
+        self.last_change_on_disk = Some(last_change);
         if let Standing::Released { has_snapshot, .. } = &mut self.standing {
-            *has_snapshot = is_snapshot;
+            *has_snapshot = true;
+        }
+    }
+
+    /// The state in memory is again the state on the disk.
+    pub(crate) fn on_reloaded_from_disk(&mut self) {
+        self.last_change_on_disk = None;
+        if let Standing::Released { has_snapshot, .. } = &mut self.standing {
+            *has_snapshot = false;
         }
     }
 
     /// The state in memory has replaced the data on the disk.
     pub(crate) fn on_replacement_durable(&mut self) {
-        if let Standing::Released { has_snapshot: true, .. } = self.standing {
-            let leaders_epoch_ends = self.leaders_epoch_ends;
-            *self = KnownCommits { leaders_epoch_ends, ..KnownCommits::at_start(CommitsOnDisk::default()) };
-        }
+        let recorded = match (self.standing, self.last_change_on_disk.take()) {
+            (Standing::Released { has_snapshot: true, .. }, _) => None,
+            (Standing::Yields, Some(last_change)) if mark("a member forgets the commits that it has yielded") => {
+                Some(last_change.min(self.through))
+            }
+            _ => return,
+        };
+        let known = KnownCommits::at_start(CommitsOnDisk { recorded, ..CommitsOnDisk::default() });
+        *self = KnownCommits { leaders_epoch_ends: self.leaders_epoch_ends, ..known };
     }
 }
 
@@ -243,15 +282,13 @@ impl FollowHandler<'_> {
     pub(super) fn check_truncation(&mut self, to: Zxid, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
         if self.ensemble.commits.is_released() && mark("a released member does not truncate") {
             // A truncation would change the files in place. Only a snapshot leaves them whole.
-            self.ensemble.connector.ask_for_snapshot();
-            self.ensemble.voting.reappoint_leader();
-            return Err(RoleExit::dropping_clients("this server requests a snapshot, to set its own files aside"));
+            return Err(self.ask_for_snapshot("this server requests a snapshot, to set its own files aside"));
         }
         self.check_leaders_zxid(to, cx)?;
         // A TRUNC below the known commit has been judged by its zxid.
         match to >= self.ensemble.commits.through {
             true => self.check_diff(text, cx),
-            false => Ok(()),
+            false => self.check_keeps_files(),
         }
     }
 
@@ -265,11 +302,13 @@ impl FollowHandler<'_> {
             return Ok(());
         }
         if self.following.epoch() > Epoch::of(through) {
-            return Err(self.refuse_leader(zxid, cx));
+            return self.yield_or_refuse(zxid, cx);
         }
         // Apache sends COMMIT before it applies a transaction, and synchronizes a learner from what it has applied. An
         // observer may not know what its master runs.
-        if self.ensemble.settings.observer || self.ensemble.voting.votes_like_apache(self.following.source()) {
+        let may_lag =
+            self.ensemble.settings.observer || self.ensemble.voting.votes_like_apache(self.following.source());
+        if may_lag && !commits.yields() {
             let since = if let Standing::LeaderLags(since) = commits.standing { since } else { now };
             if now.millis_since(since) < self.ensemble.settings.sync_ms() {
                 commits.standing = Standing::LeaderLags(since);
@@ -280,7 +319,7 @@ impl FollowHandler<'_> {
             }
         }
         // Two leaders have had this epoch, so none of its zxids means the same write to both.
-        Err(self.refuse_leader(zxid.min(Epoch::of(through).begin()), cx))
+        self.yield_or_refuse(zxid.min(Epoch::of(through).begin()), cx)
     }
 
     /// Compares a snapshot with the tree that it is to replace. Returns whether the snapshot contradicts that tree for
@@ -291,9 +330,23 @@ impl FollowHandler<'_> {
         current: Epoch,
         cx: &mut Context<'_>,
     ) -> Result<bool, RoleExit> {
+        let last_change = self.ensemble.commits.last_change(cx.core);
+        let is_contradicted = self.compare_snapshot(loaded, current, last_change, cx)?;
+        self.ensemble.commits.on_snapshot(last_change);
+        Ok(is_contradicted)
+    }
+
+    fn compare_snapshot(
+        &mut self,
+        loaded: &Loaded,
+        current: Epoch,
+        last_change: Zxid,
+        cx: &mut Context<'_>,
+    ) -> Result<bool, RoleExit> {
         let (core, commits, voting) = (&*cx.core, &self.ensemble.commits, &self.ensemble.voting);
         let through = commits.compared_through(core);
-        let Some(differing) = loaded.tree.contradicts(&core.tree, through, through < core.zxids.proposed) else {
+        let has_later_changes = through < core.zxids.proposed.min(last_change);
+        let Some(differing) = loaded.tree.contradicts(&core.tree, through, has_later_changes) else {
             return Ok(false);
         };
         // A restore and `recover` begin a new epoch, end all sessions, and leave no journal from which a DIFF could
@@ -305,24 +358,46 @@ impl FollowHandler<'_> {
         // it. Only the writes that this member has logged since are beyond doubt.
         let has_logged_it = core.storage.snapshots.oldest().is_none_or(|oldest| oldest < *differing.end())
             && self.ensemble.trust.level != Trust::Differing;
-        let lacks_writes = loaded.zxid < commits.through || is_accident && has_logged_it;
-        if lacks_writes
-            && commits.is_tracked
-            && !commits.is_released()
-            && mark("a member refuses a snapshot that contradicts its commits")
+        let lacks_commits = commits.is_tracked && (loaded.zxid < commits.through || is_accident && has_logged_it);
+        if !(lacks_commits || commits.yields())
+            || commits.is_released()
+            || !mark("a member refuses a snapshot that contradicts its commits")
         {
-            return Err(self.refuse_leader(Zxid(differing.start().0 - 1).max(Zxid::ZERO), cx));
+            return Ok(true);
         }
-        Ok(true)
+        // The leader may only have given the zxids after the last change to other transactions. Their epoch has then had
+        // two leaders, so none of its zxids means the same to both.
+        let epoch_start = Epoch::of(*differing.start()).begin();
+        match last_change <= epoch_start && loaded.tree.contradicts(&core.tree, last_change, false).is_none() {
+            true => self.yield_or_refuse(epoch_start, cx).map(|()| false),
+            false => Err(self.refuse_leader(Zxid(differing.start().0 - 1).max(Zxid::ZERO), cx)),
+        }
     }
 
     /// Checks the text of a DIFF. Otherwise its transactions could be logged on top of the missing writes, and hide them
     /// from the operator.
     pub(super) fn check_diff(&mut self, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
-        match mark("a member checks the ends of the epochs before it logs a DIFF") {
-            true => self.check_epoch_ends(&String::from_utf8_lossy(text), cx),
+        if mark("a member checks the ends of the epochs before it logs a DIFF") {
+            self.check_epoch_ends(&String::from_utf8_lossy(text), cx)?;
+        }
+        self.check_keeps_files()
+    }
+
+    /// Call before a DIFF or TRUNC changes the files in place.
+    fn check_keeps_files(&mut self) -> Result<(), RoleExit> {
+        match self.ensemble.commits.yields() && mark("a member yields only to a snapshot") {
+            true => {
+                Err(self.ask_for_snapshot("the leader lacks transactions that changed no znode; requesting a snapshot"))
+            }
             false => Ok(()),
         }
+    }
+
+    /// Returns to the same leader without an election, because it may need this member for a quorum.
+    fn ask_for_snapshot(&mut self, why: &'static str) -> RoleExit {
+        self.ensemble.connector.ask_for_snapshot();
+        self.ensemble.voting.reappoint_leader();
+        RoleExit::dropping_clients(why)
     }
 
     /// Checks the text of NEWLEADER, before a snapshot is written. Later writes can hide a loss from
@@ -336,16 +411,39 @@ impl FollowHandler<'_> {
         {
             self.following.sync.keep_old_files();
         }
-        match commits.leaders_epoch_ends.lacks(commits.through, &commits.epoch_ends) {
-            Some(after)
-                if commits.is_tracked
-                    && !commits.is_released()
-                    && mark("a member refuses a leader that has skipped its commits") =>
-            {
-                Err(self.refuse_leader(after, cx))
-            }
-            _ => Ok(()),
+        let lacked = commits.leaders_epoch_ends.lacks(commits.through, &commits.epoch_ends).filter(|_| {
+            commits.is_tracked
+                && !commits.is_released()
+                && mark("a member refuses a leader that has skipped its commits")
+        });
+        if lacked.is_none() && !commits.yields() {
+            return Ok(());
         }
+        // The lineages may have parted earlier than the last commit shows. An epoch's start is no transaction, so the
+        // zxid after it stands in.
+        let last_change = commits.last_change(cx.core).min(commits.through);
+        let txn = last_change.max(Epoch::of(last_change).begin().next());
+        let lacked_change = commits.leaders_epoch_ends.lacks(txn, &commits.epoch_ends);
+        let lacked_change = lacked_change.filter(|_| mark("a member yields only if the ends have its last change"));
+        self.following.sync.end_history_at(last_change);
+        if ends.is_none_or(|ends| ends.has_forgotten(txn)) {
+            self.following.sync.keep_old_files();
+        }
+        lacked.into_iter().chain(lacked_change).min().map_or(Ok(()), |after| self.yield_or_refuse(after, cx))
+    }
+
+    /// The leader lacks the commits after `after`. That matters only if one of them has changed a znode.
+    #[cold]
+    fn yield_or_refuse(&mut self, after: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        let commits = &mut self.ensemble.commits;
+        let lacks_change = after < commits.last_change(cx.core) && mark("a member yields no change of a znode");
+        if lacks_change || !mark("a member yields transactions that changed no znode") {
+            return Err(self.refuse_leader(after, cx));
+        }
+        if std::mem::replace(&mut commits.standing, Standing::Yields) != Standing::Yields {
+            tracing::info!(%after, through = %commits.through, "the leader lacks transactions that changed no znode");
+        }
+        Ok(())
     }
 
     /// The leader lacks the commits after `after`.

@@ -2,7 +2,7 @@
 
 use ringkeeper_wire::base::{Zxid, open_acl};
 
-use super::script::{Script, Step, create};
+use super::script::{Script, Step, create, set};
 use super::{Plan, assert_no_violation, fault_free_plan, run_script, scenario, seeds};
 use crate::cluster::rollbacks::LostWrites;
 use crate::failure::violation;
@@ -36,18 +36,48 @@ fn set_some(s: &mut Script, member: usize, value: &str, count: usize) -> Step {
     s.wait_ms(500)
 }
 
+/// Returns a second run that has begun like `s`, and the members in the order of [`Script::roles`].
+fn fork(s: &mut Script, common: impl Fn(&mut Script, usize) -> Step) -> Step<(Script, [usize; 3])> {
+    let mut before = Script::new(s.options, |_| s.plan.clone());
+    before.start_all()?;
+    let roles @ [_, intact, _] = s.roles();
+    for run in [&mut before, &mut *s] {
+        create_some(run, intact, "common", 2)?;
+        common(run, intact)?;
+    }
+    Ok((before, roles))
+}
+
+/// Begins an epoch of which the first run has never heard.
+fn change_epoch(before: &mut Script, [leader, intact, _]: [usize; 3]) -> Step {
+    let epoch = before.epoch();
+    before.stop(leader);
+    before.until("the others serve", |it| it.epoch() > epoch && it.serves(intact))
+}
+
+/// Stops all members of `s`, and gives the intact member its disk from the second run.
+fn take_disk(s: &mut Script, mut before: Script, intact: usize) {
+    before.stop(intact);
+    (0..3).for_each(|member| s.stop(member));
+    let (from, to) = (&before.members[intact], &mut s.members[intact]);
+    (to.disk, to.epochs) = (from.disk.clone(), from.epochs.clone());
+    (to.durable, to.logged_zxid) = (from.durable, from.logged_zxid);
+    to.file_faults.lost_writes = Some(LostWrites::default());
+}
+
+fn start_others(s: &mut Script, [leader, _, other]: [usize; 3]) -> Step {
+    s.wait_ms(2_000)?;
+    s.boot(leader)?;
+    s.boot(other)?;
+    s.await_all_serving()
+}
+
 /// Lets the ensemble commit five writes, and rolls all but one member back to the time before. Those then serve
 /// `newer_count` other writes. Returns the intact member, which is still down, and the last commit that it knows of.
 fn roll_back_majority(s: &mut Script, lost: Lost, newer_count: usize) -> Step<(usize, Zxid)> {
-    let mut before = Script::new(s.options, |_| s.plan.clone());
-    before.start_all()?;
-    let [leader, intact, other] = s.roles();
-    for run in [&mut before, &mut *s] {
-        create_some(run, intact, "common", 2)?;
-    }
+    let (mut before, roles @ [leader, intact, other]) = fork(s, |_, _| Ok(()))?;
     if matches!(lost, Lost::InReusedEpoch | Lost::Overwritten | Lost::WithoutIdentity) {
-        before.stop(leader);
-        before.until("the others serve", |it| it.epoch() > s.epoch() && it.serves(intact))?;
+        change_epoch(&mut before, roles)?;
     }
     let change_some = if lost == Lost::Overwritten { set_some } else { create_some };
     change_some(&mut before, intact, "lost", 5)?;
@@ -58,20 +88,12 @@ fn roll_back_majority(s: &mut Script, lost: Lost, newer_count: usize) -> Step<(u
         create_some(&mut before, intact, "unknown", 1)?;
         before.members[intact].epochs.progress_files = [None; 2];
     }
-    before.stop(intact);
-    (0..3).for_each(|member| s.stop(member));
-    let (from, to) = (&before.members[intact], &mut s.members[intact]);
-    (to.disk, to.epochs) = (from.disk.clone(), from.epochs.clone());
-    (to.durable, to.logged_zxid) = (from.durable, from.logged_zxid);
-    to.file_faults.lost_writes = Some(LostWrites::default());
+    take_disk(s, before, intact);
     if lost == Lost::WithoutIdentity {
         s.ground_truth.identity = None;
         s.members.iter_mut().for_each(|member| member.epochs.identity = None);
     }
-    s.wait_ms(2_000)?;
-    s.boot(leader)?;
-    s.boot(other)?;
-    s.await_all_serving()?;
+    start_others(s, roles)?;
     if lost == Lost::BeforeLostProgress {
         // Skip the intact member's last epoch.
         s.make_leader(if s.roles() == [leader] { other } else { leader })?;
@@ -288,4 +310,130 @@ fn a_member_that_was_down_during_a_restore_rejoins_by_itself() {
             s.await_all_serving()
         }));
     }
+}
+
+/// Commits every kind of transaction that changes no znode. The client's session must have no ephemerals.
+fn change_nothing(s: &mut Script, member: usize) -> Step {
+    let check = || Op::Check { path: "/".into(), version: -1 };
+    s.connect_to(member)?;
+    s.request(create("/common0", &open_acl()))?;
+    s.request(Op::Multi(vec![]))?;
+    s.request(Op::Multi(vec![check()]))?;
+    s.request(Op::Multi(vec![set(b"undone"), create("/common0", &open_acl())]))?;
+    end_session(s, member)?;
+    s.connect_to(member)?;
+    s.wait_ms(500)
+}
+
+fn end_session(s: &mut Script, member: usize) -> Step {
+    s.connect_to(member)?;
+    s.send_request(Op::CloseSession);
+    s.wait_ms(500)
+}
+
+/// The intact member has only transactions that changed no znode, and a snapshot of them.
+fn yield_by_itself(lost: Lost, newer_count: usize) -> impl Fn(&mut Script) -> Step {
+    move |s| {
+        let (mut before, roles @ [leader, intact, _]) = fork(s, |_, _| Ok(()))?;
+        if lost == Lost::InReusedEpoch {
+            change_epoch(&mut before, roles)?;
+        }
+        change_nothing(&mut before, intact)?;
+        before.snapshot(intact)?;
+        change_nothing(&mut before, intact)?;
+        take_disk(s, before, intact);
+        s.members[intact].file_faults.lost_writes = Some(LostWrites::that_changed_nothing());
+        start_others(s, roles)?;
+        create_some(s, leader, "newer", newer_count)?;
+        s.boot(intact)?;
+        must_serve_again(s, intact)
+    }
+}
+
+/// With 30 newer writes, the leader has passed the member's zxid also in a reused epoch.
+#[test]
+fn transactions_that_changed_no_znode_keep_no_member_out() {
+    let mark = "a member yields transactions that changed no znode";
+    for lost in [Lost::InKnownEpoch, Lost::InReusedEpoch] {
+        scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(lost, 0));
+        scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(lost, 30));
+        scenario(&with_snapshots(), mark, Invariant(80), yield_by_itself(lost, 30));
+    }
+    let mark = "a member yields only to a snapshot";
+    scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(Lost::InKnownEpoch, 0));
+    let mark = "a member forgets the commits that it has yielded";
+    scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(Lost::InReusedEpoch, 0));
+}
+
+/// Ends the second run with transactions that change nothing, and rolls the others back. Those hide the loss with
+/// `hide`. The intact member must stay out nevertheless, also after a restart.
+fn must_stay_out(
+    s: &mut Script,
+    mut before: Script,
+    roles: [usize; 3],
+    hide: impl Fn(&mut Script, usize) -> Step,
+) -> Step {
+    let [leader, intact, _] = roles;
+    change_nothing(&mut before, intact)?;
+    before.snapshot(intact)?;
+    change_nothing(&mut before, intact)?;
+    let last = Zxid(before.members[intact].durable);
+    take_disk(s, before, intact);
+    start_others(s, roles)?;
+    hide(s, leader)?;
+    must_report(s, intact, last)?;
+    s.stop(intact);
+    must_report_with_unchanged_log(s, intact, last)
+}
+
+/// The change is older than the member's last snapshot, so its start does not replay it.
+#[test]
+fn one_change_among_transactions_that_changed_nothing_keeps_a_member_out() {
+    let ephemeral =
+        || Op::Create { code: 1, path: "/held".into(), data: None, acl: Some(open_acl().to_vec()), flags: 1, ttl: 0 };
+    let set_acl = Op::SetAcl { path: "/common0".into(), acl: Some(open_acl().to_vec()), version: -1 };
+    for change in [set_acl, Op::Multi(vec![set(b"in a multi")]), Op::CloseSession] {
+        let make = |s: &mut Script, member| {
+            s.connect_to(member)?;
+            s.send_request(change.clone());
+            s.wait_ms(500)
+        };
+        scenario(&fault_free_plan(), "a member yields no change of a znode", Invariant(80), |s| {
+            let (mut before, roles) = fork(s, |s, _| match change {
+                Op::CloseSession => s.request(ephemeral()).and_then(|()| s.wait_ms(500)),
+                _ => Ok(()),
+            })?;
+            make(&mut before, roles[1])?;
+            must_stay_out(s, before, roles, |s, leader| make(s, leader).and_then(|()| make(s, leader)))
+        });
+    }
+}
+
+/// The member's last epoch has no change, and was given out again. The lineages have parted before that epoch.
+#[test]
+fn a_change_before_a_reused_epoch_keeps_a_member_out() {
+    scenario(&fault_free_plan(), "a member yields only if the ends have its last change", Invariant(80), |s| {
+        let (mut before, roles) = fork(s, |_, _| Ok(()))?;
+        set_some(&mut before, roles[1], "lost", 1)?;
+        change_epoch(&mut before, roles)?;
+        must_stay_out(s, before, roles, |s, leader| set_some(s, leader, "newer", 30))
+    });
+}
+
+/// No znode has the zxid of the restore, and the leader's tree descends from the backup.
+#[test]
+fn a_restore_that_the_others_lack_keeps_a_member_out() {
+    scenario(&fault_free_plan(), "a restore is a change", Invariant(80), |s| {
+        let (mut before, roles @ [leader, intact, _]) = fork(s, |_, _| Ok(()))?;
+        let backup = before.take_backup(leader).expect("everything is committed");
+        for run in [&mut before, &mut *s] {
+            set_some(run, intact, "discarded", 1)?;
+        }
+        before.send_backup(leader, backup)?;
+        before.until("the backup is restored", |it| it.summary.restores == 1)?;
+        before.await_all_serving()?;
+        before.start_handshake(intact, 40_000)?; // The client learns that its session has ended.
+        before.wait_ms(500)?;
+        must_stay_out(s, before, roles, |s, leader| set_some(s, leader, "newer", 30))
+    });
 }

@@ -40,7 +40,6 @@ impl FollowHandler<'_> {
         let voting = &self.ensemble.voting;
         diagnostics.on_snapshot(voting.leader(), cx.now);
         self.following.sync.decide_old_file_retention(&loaded, is_contradicted, self.ensemble, cx.core);
-        self.ensemble.commits.set_has_snapshot(true);
         self.following.digests.on_snapshot();
         self.ensemble.trust.on_snapshot();
         cx.core.replace(loaded.into(), cx.out);
@@ -56,7 +55,7 @@ impl Member {
     /// started.
     pub(in super::super) fn reload(&mut self, ReloadResult { what, state }: ReloadResult, cx: &mut Context<'_>) {
         self.ensemble.trust.on_reloaded_from_disk();
-        self.ensemble.commits.set_has_snapshot(false);
+        self.ensemble.commits.on_reloaded_from_disk();
         match what {
             // Memory differed from the disk, after a snapshot that was not written or a digest mismatch.
             Reload::All => match state {
@@ -81,6 +80,7 @@ impl Member {
                     cx.core.replace(state, cx.out);
                     self.on_state_replaced(cx);
                     cx.core.disk().replace_on_disk_keeping_history(
+                        None,
                         self.data.snapshot_epoch(&self.role).0,
                         cx.now,
                         cx.out,

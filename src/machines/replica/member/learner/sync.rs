@@ -23,6 +23,7 @@ pub(crate) struct Synchronization {
     replaces_data: bool,
     /// The snapshot might not descend from the transactions on this disk, so `ringkeeper history` must not show them.
     drops_history: bool,
+    history_end: Option<Zxid>,
     /// NEWLEADER is not acknowledged until this zxid is durable.
     last_zxid_before_newleader: Zxid,
     /// The synchronized state is on disk as a snapshot. Never reset.
@@ -68,7 +69,7 @@ impl Synchronization {
             voting.digest_mismatch_with(voting.leader()).is_some() || ensemble.trust.level == Trust::Differing;
         // Dropping the proposals after this zxid is normal. With counter 0 it only marks the start of an epoch.
         let compared = ensemble.commits.compared_through(core);
-        let ends_before_own_log = snapshot.zxid < compared && compared.counter() > 0;
+        let ends_before_own_log = snapshot.zxid < compared && compared.counter() > 0 && !ensemble.commits.yields();
         // Without an identity or a common znode, nothing shows that the two trees are related.
         let is_unrelated = !voting.credentials.is_agreed()
             && core.tree.has_users_znodes()
@@ -81,6 +82,11 @@ impl Synchronization {
         // that out, because members with different identities refuse each other.
         let may_be_other_ensemble = self.keeps_old_files && !voting.credentials.is_agreed();
         self.drops_history = has_digest_differed || may_be_other_ensemble || is_released;
+    }
+
+    /// The leader's lineage may lack the commits after `zxid`, so `ringkeeper history` must not show them.
+    pub(crate) fn end_history_at(&mut self, zxid: Zxid) {
+        self.history_end = Some(zxid);
     }
 
     /// Keeps the files that a snapshot is about to replace. Returns whether there are any.
@@ -114,7 +120,7 @@ impl Synchronization {
                 }
                 match self.drops_history {
                     true => core.disk().replace_on_disk(learner.epoch(), *now, out),
-                    false => core.disk().replace_on_disk_keeping_history(learner.epoch(), *now, out),
+                    false => core.disk().replace_on_disk_keeping_history(self.history_end, learner.epoch(), *now, out),
                 }
             }
             _ => {}
