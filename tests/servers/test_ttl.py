@@ -31,10 +31,9 @@ def test_export_keeps_ttl_znodes_or_refuses(ensemble, tmp_path):
 @pytest.mark.parametrize("secret", ["", "none", "a configured secret of this ensemble"], ids=["generated", "none", "configured"])
 def test_a_ringkeeper_ensemble_creates_ttl_znodes_while_a_member_is_down(ensemble, secret):
     three = ensemble(3, observers=["ringkeeper"], settings=f"ringkeeper.sessionSecret={secret}\n" * bool(secret))
-    assert is_created(three.leader(), "/while-all-run")
-    with three.leader().connect() as client:
-        client.delete("/while-all-run")
-    three.settle()
+    file, text = ("identity", "agreed=true") if secret else ("session-secret", "version")
+    for path in (it.data / "ringkeeper" / file for it in three.voters):
+        wait_for("all members have met", lambda it=path: it.exists() and text in (now := it.read_text()) and "suspended" not in now, 30)
     three[4].stop()
     (first := three.leader()).kill()
     assert is_created(three.leader(), "/after-an-election")

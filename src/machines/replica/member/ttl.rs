@@ -67,7 +67,7 @@ impl Ensemble {
             None => self.voting.credentials.is_agreed(),
         };
         // If TTL znodes exist, no member was Apache when they were created, or it has the setting as a flag.
-        tree.ttl_count() > 0 || has_met_all && mark("a restart does not forget that no member runs Apache")
+        tree.ttl_count() > 0 || has_met_all
     }
 
     /// A member that is not known to run ringkeeper.
