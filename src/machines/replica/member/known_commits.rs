@@ -129,8 +129,8 @@ impl KnownCommits {
     /// A zxid after which nothing in this member's lineage has changed a znode. May visit every znode.
     fn last_change(&self, core: &Core) -> Zxid {
         self.last_change_on_disk.unwrap_or_else(|| {
-            // The oldest snapshot may be a restore, which changes znodes without leaving its zxid in them. But a restore
-            // is the last zxid of its epoch.
+            // The oldest snapshot may be a restore, which changes znodes without leaving its zxid in them. But a
+            // restore is the last zxid of its epoch.
             let (oldest, last) = (core.storage.snapshots.oldest().unwrap_or_default(), core.zxids.proposed);
             let restore =
                 if oldest < last && oldest.epoch() == last.epoch() { Epoch::of(last).begin() } else { oldest };
@@ -365,8 +365,8 @@ impl FollowHandler<'_> {
         {
             return Ok(true);
         }
-        // The leader may only have given the zxids after the last change to other transactions. Their epoch has then had
-        // two leaders, so none of its zxids means the same to both.
+        // The leader may only have given the zxids after the last change to other transactions. Their epoch has then
+        // had two leaders, so none of its zxids means the same to both.
         let epoch_start = Epoch::of(*differing.start()).begin();
         match last_change <= epoch_start && loaded.tree.contradicts(&core.tree, last_change, false).is_none() {
             true => self.yield_or_refuse(epoch_start, cx).map(|()| false),

@@ -1,7 +1,7 @@
 //! Tests a follower's synchronization, especially TRUNC: what it writes to disk, and when it acknowledges.
 
 use ringkeeper_state::mail::{Connect, Service, ToShard};
-use ringkeeper_wire::base::{LinkId, SessionId};
+use ringkeeper_wire::base::{LinkId, SessionId, WallMs, Xid};
 use ringkeeper_wire::codec::peer::{AckEpoch, Forwarded, Packet, PacketKind, Revalidated};
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, TxnDigest};
 use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
@@ -20,7 +20,12 @@ fn propose(rig: &mut Rig, link: LinkId, zxid: i64) {
 #[test]
 fn an_uncommitted_first_proposal_does_not_hide_the_commits_of_the_epoch_before() {
     let mut rig = Rig::new(member());
-    let link = rig.follow(2, 1, 3);
+    let link = rig.follow(2, 1, 2);
+    let (zxid, mut write) = (Zxid(ONE + 3), Vec::new());
+    let header = txn::TxnHeader { session: SessionId(ONE + 1), cxid: Xid(1), zxid, time: WallMs(0) };
+    txn::encode(&mut write, &header, &txn::Txn::SetData { path: "/".into(), data: None, version: 1 }, None);
+    rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, write.into()));
+    rig.receive(link, &Packet::bare(PacketKind::Commit, zxid));
     rig.lost(link);
     rig.elect(2);
     let (link, _) = rig.handshake(2);

@@ -70,8 +70,8 @@ fn up_to_five_voters_elect_a_leader_after_other_faults() {
     assert_eq!(stuck_seed(tier::seeds(3_000)).map(|seed| (seed, format!("{:?}", drawn_world(seed)))), None);
 }
 
-/// The removal of a near voter is pending, and the distant voter has the longest log. Without the marked rules, the near
-/// voters elect each other for ever.
+/// The removal of a near voter is pending, and the distant voter has the longest log. Without the marked rules, the
+/// near voters elect each other for ever.
 #[test]
 fn an_election_by_one_view_with_a_fixed_wait_never_ends() {
     let mut world = World { logs: vec![1, 1, 2], change: Some(Change::Remove(1)), ..World::healthy(3) };
