@@ -33,7 +33,7 @@ pub enum Stance {
     Migrating,
     /// It has `ringkeeper.sessionSecret=none`.
     Declining,
-    /// It sends no notice: it runs Apache or an earlier release, or has a configured secret.
+    /// It sends no notice: it runs Apache, or has a configured secret.
     Unable,
 }
 
@@ -98,6 +98,11 @@ impl SharedSecret {
 
     pub(crate) fn makes_clients_wait(&self, now: Instant) -> bool {
         now < self.clients_wait_until
+    }
+
+    /// Whether a member has `ringkeeper.sessionSecret=none`, as far as this leader knows.
+    pub(super) fn is_declined_anywhere(&self) -> bool {
+        self.obstacles.iter().any(|it| it.1 == Stance::Declining)
     }
 
     /// Rule W8. Once a member runs Apache, a client that is made to reconnect could lose its session there.
