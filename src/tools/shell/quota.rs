@@ -127,21 +127,27 @@ fn figures(value: &[u8]) -> Option<Figures> {
     Figures::parse(std::str::from_utf8(value).ok()?).ok()
 }
 
-/// The path, the limits and the usage of each quota around `path`. Malformed figures are `None`.
-fn read_around(client: &Client, path: &str) -> Outcome<Vec<(String, Option<Figures>, Option<Figures>)>> {
+/// A quota. Malformed figures are `None`.
+struct Stored {
+    path: String,
+    limits: Option<Figures>,
+    usage: Option<Figures>,
+}
+
+fn read_around(client: &Client, path: &str) -> Outcome<Vec<Stored>> {
     let mut quotas = Vec::new();
     let read = |path: String| ([LIMITS, USAGE].map(|leaf| client.get(&format!("{QUOTA}{path}{leaf}"), false)), path);
     for ([limits, usage], path) in pipelined(limited_around(client, path)?.into_iter().map(read)) {
         let Some(limits) = limits.found().about(&path)? else { continue };
         let usage = usage.found().about(&path)?.and_then(|it| figures(it.bytes()));
-        quotas.push((path, figures(limits.bytes()), usage));
+        quotas.push(Stored { path, limits: figures(limits.bytes()), usage });
     }
     Ok(quotas)
 }
 
 /// The path of each quota, and how many znodes and bytes its hard limits still allow.
 pub(super) fn room(client: &Client) -> Outcome<Vec<(String, [i64; 2])>> {
-    let room = |(path, limits, usage): (String, Option<Figures>, Option<Figures>)| {
+    let room = |Stored { path, limits, usage }| {
         let (limits, usage) = (limits?, usage?);
         let left = |[used, hard]: [&str; 2]| match limits.get(hard) {
             ..0 => i64::MAX,
@@ -154,7 +160,7 @@ pub(super) fn room(client: &Client) -> Outcome<Vec<(String, [i64; 2])>> {
 
 fn list(shell: &Shell, path: &str) -> Outcome {
     let mut rows = Vec::new();
-    for (path, limits, usage) in read_around(&*shell.client()?, path)? {
+    for Stored { path, limits, usage } in read_around(&*shell.client()?, path)? {
         if limits.is_none() {
             note(&format!("The quota of {path} is malformed; `quota set` replaces it."));
         }
