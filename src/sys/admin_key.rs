@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
+use crate::durable::{self, Draft};
 use crate::random;
 
 /// Beside the snapshots.
@@ -24,12 +25,22 @@ const BYTES_MAX: u64 = 256;
 pub fn create(file: &Path, address: SocketAddr) -> io::Result<String> {
     let key = format!("{address} {}", hex::encode(random::secret()));
     let line = format!("{HEADER}: {key}\n");
-    // Overwriting the earlier key needs no free space.
-    let mut file = crate::durable::private().truncate(false).custom_flags(libc::O_NOFOLLOW).open(file)?;
-    file.set_permissions(Permissions::from_mode(0o600))?;
-    file.write_all(line.as_bytes())?;
-    file.set_len(line.len() as u64)?;
+    match overwrite(file, line.as_bytes()) {
+        // The earlier key belongs to another user, so only a new file can be private to this one.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            Draft::fresh(file)?.finish_with(line.as_bytes())?
+        }
+        written => written?,
+    }
     Ok(key)
+}
+
+/// Unlike a new file, this needs no free space.
+fn overwrite(file: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = durable::private().truncate(false).custom_flags(libc::O_NOFOLLOW).open(file)?;
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    file.write_all(bytes)?;
+    file.set_len(bytes.len() as u64)
 }
 
 /// The header's value, if this user can read `file`, and if its key belongs to the local port `connected_to`.

@@ -169,6 +169,18 @@ def test_no_route_lets_a_stranger_move_the_leader(ensemble, stack):
     wait_for("another leader", lambda: cluster.leader() is not leader, 30)
 
 
+def test_a_new_user_replaces_the_admin_key(ensemble, tmp_path):
+    desk = Desk(one := ensemble(1, start=False))
+    key = (server := one.__enter__()[1]).data / "ringkeeper/admin-key"
+    server.stop()
+    os.chown(key, NOBODY, 0)
+    key.chmod(0o660)
+    # Without this capability, root is like any user who may write to a file but does not own it.
+    wait_for("it serves", server.launch(["setpriv", "--bounding-set=-fowner"]).serves, 60)
+    desk.run("backup", "save", tmp_path / "backup")
+    assert (key.stat().st_uid, key.stat().st_mode & 0o777) == (0, 0o600)
+
+
 COMMANDS = ["history /a", "undo /a --dry-run", "shell ls / --at now", "status", "slow", "access refusals", "backup save backup",
             "shell watchers /", "handover", "end-session 0x1", "rejoin 1"]
 
