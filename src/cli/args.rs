@@ -75,7 +75,7 @@ pub(crate) enum Command {
     History(Box<ringkeeper_tools::history::HistoryArgs>),
     /// Undo a deletion or change, or revert a subtree to an earlier time, after a preview.
     Undo(Box<ringkeeper_tools::history::UndoArgs>),
-    /// End a client's session and release its locks; needs the super user.
+    /// End a client's session and release its locks; needs the super user or the admin key.
     EndSession(Box<ringkeeper_tools::end_session::EndSessionArgs>),
     /// List, add, remove or replace members of a running ensemble without losing the quorum.
     Member(Box<ringkeeper_tools::operate::MemberArgs>),

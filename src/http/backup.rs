@@ -16,7 +16,6 @@ use ringkeeper_machines::replica::{EndAt, Replica, RestoreFailure, State, restor
 use ringkeeper_remote::codes::Code;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::{Frozen, Provenance, stream};
-use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
@@ -32,16 +31,16 @@ use super::{Caller, Control, Failure, Machines, aside};
 const PURGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Control {
-    /// Applies the rate limit, and counts a rejection in `refusals`. The super user is exempt from the minimum
-    /// interval.
+    /// Applies the rate limit, and counts a rejection in `refusals`. The super user and the admin key are exempt
+    /// from the minimum interval.
     async fn acquire_permit(
         &self,
         request: &Parts,
         limiter: &RateLimiter,
         refusals: Counter,
     ) -> Result<Permit, Failure> {
-        let is_super = self.identify(request).is_ok_and(|ids| ids.iter().any(|id| id.scheme == SUPER));
-        let interval_ms = if is_super { 0 } else { self.config.http.rate_interval_ms };
+        let is_exempt = self.unrestricted_access(request).is_some();
+        let interval_ms = if is_exempt { 0 } else { self.config.http.rate_interval_ms };
         let permit = limiter.acquire(Duration::from_millis(interval_ms)).await;
         if permit.is_err() {
             self.machines.count(refusals).await;

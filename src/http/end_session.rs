@@ -1,4 +1,4 @@
-//! Lets the super user end a client's session. `POST /end-session` serves `ringkeeper end-session`, and works in every
+//! Lets an operator end a client's session. `POST /end-session` serves `ringkeeper end-session`, and works in every
 //! console mode.
 
 use std::time::{Duration, Instant};
@@ -47,6 +47,10 @@ pub(crate) async fn from_cli(State(control): State<Control>, Query(target): Quer
     // Record the caller's address exactly once, whichever scheme it has used.
     ids.retain(|id| id.scheme != "ip");
     ids.extend(control.address_of(&request).map(|address| Id::new("ip", &address.to_string())));
+    // The admin key stands for the super user, because a leader accepts the request only with that identity.
+    if control.has_admin_key(&request) && !ids.iter().any(|id| id.scheme == SUPER) {
+        ids.push(Id::new(SUPER, ""));
+    }
     end(control, target, ids).await
 }
 
@@ -106,7 +110,7 @@ async fn close_session(control: &Control, session: SessionId, target: &Target, i
         }
     };
     let from = ids.iter().find(|id| id.scheme == "ip").map(|id| &*id.id);
-    tracing::info!(%session, ephemerals, from, "ending a session at the request of the super user");
+    tracing::info!(%session, ephemerals, from, "ending a session at the request of an operator");
     if ending != Ending::Local {
         await_end(control, session, ids, end_at).await?;
     }
@@ -115,15 +119,18 @@ async fn close_session(control: &Control, session: SessionId, target: &Target, i
 
 fn check_super_user(control: &Control, ids: &[Id]) -> Result<(), Failure> {
     let rules = &control.auth;
-    if ids.iter().any(|id| id.scheme == SUPER) {
-        Ok(())
+    let why = if ids.iter().any(|id| id.scheme == SUPER) {
+        return Ok(());
     } else if rules.super_digest.is_none() && rules.x509_super.is_none() && rules.sasl_supers.is_empty() {
-        Err(forbidden("only the super user may end a session, and this server has none: see `ringkeeper super-user`"))
+        "only the super user may end a session from here, and this server has none: see `ringkeeper super-user`"
     } else if ids.iter().any(|id| id.scheme == "digest" && id.id.starts_with("super:")) {
-        Err(forbidden("this is not the super user's password"))
+        "this is not the super user's password"
     } else {
-        Err(forbidden("only the super user may end a session: log in as that user"))
-    }
+        "only the super user may end a session from here: log in as that user"
+    };
+    Err(forbidden(format!(
+        "{why}. Or run `ringkeeper end-session` on the server's host, as a user who can read its data directory"
+    )))
 }
 
 /// Polls until the closeSession transaction is committed.

@@ -57,7 +57,7 @@ impl Drop for Permit {
 
 impl RateLimiter {
     /// Starts an attempt, or returns a message that says why the caller must wait. `interval` is the minimum time
-    /// between the starts of successful attempts. The super user passes zero: its attempt is neither delayed by the
+    /// between the starts of successful attempts. An exempt caller passes zero: its attempt is neither delayed by the
     /// interval nor recorded, but still cannot overlap with another attempt.
     pub(crate) async fn acquire(&self, interval: Duration) -> Result<Permit, String> {
         // The thread that has just sent a snapshot may need a moment to release the lock.

@@ -43,7 +43,7 @@ pub static ROUTES: &[Route] = &[
     admin("GET", "/member", || get(super::member::show), "this server's id, client ports, version and zxid, and its list of members; with ?session=0x... also whether that session exists; needs no quorum"),
     admin("POST", "/handover", || axum::routing::post(super::handover::run), "transfers leadership from this server to another member, chosen with ?to=ID; clients normally stay connected; needs an operator"),
     admin("POST", "/rejoin", || axum::routing::post(super::rejoin::run), "for `ringkeeper rejoin`: if this is the member ?server=ID and has writes that the ensemble lacks, it sets its files aside and copies the leader's data; needs an operator"),
-    admin("POST", "/end-session", || axum::routing::post(crate::end_session::from_cli), "ends the session ?session=0x..., on whichever member it is connected to; waits until its client has given up its locks, unless &now=true; needs the super user"),
+    admin("POST", "/end-session", || axum::routing::post(crate::end_session::from_cli), "ends the session ?session=0x..., on whichever member it is connected to; waits until its client has given up its locks, unless &now=true; needs the super user or the admin key"),
     admin("GET", "/placement", || get(crate::placement::show), "for `ringkeeper tune --search`: the placement of this server's threads, and a few others that they could take; needs an operator"),
     admin("POST", "/placement/trial", || axum::routing::post(crate::placement::trial), "for `ringkeeper tune --search`: moves the threads for ?ms=N milliseconds, after which they return by themselves; needs an operator"),
     admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage"),

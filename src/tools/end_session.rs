@@ -1,5 +1,6 @@
-//! `ringkeeper end-session`: the super user ends a client's session, through the admin port of any member.
+//! `ringkeeper end-session`: an operator ends a client's session, through the admin port of any member.
 
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use ringkeeper_client::{Error, Options};
@@ -17,7 +18,10 @@ use crate::operate::with_progress;
 const ATTEMPTS_MAX: u32 = 10;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the end of sessions has to wait for, as a member reports it. A release that does not wait reports nothing.
+/// A member refuses a request at once. So a request that is still open after this time is waiting for the client.
+const REFUSAL_TIME: Duration = Duration::from_secs(1);
+
+/// What the end of sessions has to wait for, as a member reports it.
 #[derive(Clone, Copy, Default, Deserialize)]
 pub(crate) struct EndWait {
     /// How many of the sessions own ephemeral znodes.
@@ -77,9 +81,14 @@ fn end(args: &EndSessionArgs) -> Result<Value, String> {
     let member = inquire(&server).unwrap_or_default();
     let wait = EndWait::deserialize(&member["end_wait"]).unwrap_or_default();
     let waits = wait.holders > 0 && !args.now;
+    let (_running, ended) = channel::<()>();
     if waits {
         let time = wait.duration_text();
-        errln!("Waiting until the client of session {session} must have given up its locks: {time}.");
+        std::thread::spawn(move || {
+            if ended.recv_timeout(REFUSAL_TIME) == Err(RecvTimeoutError::Timeout) {
+                errln!("Waiting until the client of session {session} must have given up its locks: {time}.");
+            }
+        });
     }
     let patient = Options { connect_timeout: options.connect_timeout + wait.limit(), ..options.clone() };
     let (started_at, mut attempts) = (Instant::now(), 0);

@@ -104,12 +104,14 @@ def test_a_file_and_a_pipe_are_saved_verified_and_restored():
 
 
 def test_a_backup_goes_over_tls():
-    with Server(STORES.format("ssl.quorum.") + "admin.forceHttps=true\n") as server, folder() as here:
+    with Server(STORES.format("ssl.quorum.") + "admin.forceHttps=true\n" + APACHES_RULE) as server, folder() as here:
         with server.client() as client:
             fill(client, "/kept", 60)
         kept, trust = tree(server), ["--trust-store", CERTIFICATES / "authority.pem"]
         backup("save", here / "backup", via=[server], fails=["--trust-store"])
         backup("save", here / "backup", *trust, via=[server])
+        backup("restore", here / "backup", "--yes", *trust, via=[server])
+        server.key_file.unlink()
         backup("restore", here / "backup", "--yes", *trust, via=[server])
         backup("restore", here / "backup", "--yes", *trust, via=[server], fails=["nothing was changed", "Try again in"])
         assert tree(server) == kept

@@ -3,10 +3,11 @@
 import contextlib
 import signal
 import threading
+from functools import partial
 
 from kazoo.exceptions import KazooException
 from kazoo.security import make_acl, make_digest_acl
-from rig import NO_RATE_LIMIT, Server, ensemble, serving, until
+from rig import APACHES_RULE, NO_RATE_LIMIT, Server, ensemble, serving, until
 
 
 def fill(client, top, count=20):
@@ -26,15 +27,15 @@ def tree(server):
         return dict(below(""))
 
 
-def snapshot(server):
-    answer = server.command("snapshot", auth="ip")
+def snapshot(server, **options):
+    answer = server.command("snapshot", auth="ip", **options)
     assert (answer.status, answer.headers["Content-Type"]) == (200, "application/octet-stream"), answer
     assert int(answer.headers["snapshot_size"]) == len(answer.body)
     return answer.body, int(answer.headers["last_zxid"], 16)
 
 
-def restore(server, backup):
-    return server.command("restore", backup, "ip", headers={"Content-Type": "application/octet-stream"})
+def restore(server, backup, **options):
+    return server.command("restore", backup, "ip", headers={"Content-Type": "application/octet-stream"}, **options)
 
 
 def crash(members):
@@ -60,16 +61,16 @@ def writing(server):
 
 
 def test_a_backup_goes_from_apache_to_ringkeeper_and_back():
-    with Server(target="apache39") as theirs, Server("ringkeeper.shards=2\n") as ours:
+    with Server(target="apache39") as theirs, Server("ringkeeper.shards=2\n" + APACHES_RULE) as ours:
         for source, target in (theirs, ours), (ours, theirs):
             with source.client() as client:
                 fill(client, f"/{source.target}")
-            backup, zxid = snapshot(source)
-            assert restore(target, backup).json == {"last_zxid": zxid, "command": "restore", "error": None}
+            backup, zxid = snapshot(source, has_key=False)
+            assert restore(target, backup, has_key=False).json == {"last_zxid": zxid, "command": "restore", "error": None}
             assert tree(target) == tree(source)
         assert len(tree(theirs)) == 42
-        assert [restore(server, b"again").status for server in (theirs, ours)] == [429, 429]
-        assert ours.command("snapshot", auth="ip").status == 429
+        assert [restore(server, b"again", has_key=False).status for server in (theirs, ours)] == [429, 429]
+        assert ours.command("snapshot", auth="ip", has_key=False).status == 429
         counted = ours.scrape()
         assert [counted[name] for name in ("restore_rate_limited_count", "snapshot_rate_limited_count", "restore_time_count")] == [1, 1, 1]
 
@@ -100,14 +101,21 @@ def test_a_restore_ends_sessions_and_survives_a_crash_and_a_bad_one_changes_noth
 
 
 def test_refusals_leave_the_rate_limit_alone_until_they_are_many():
-    with Server() as server:
+    limited = partial(restore, has_key=False)
+    with Server(APACHES_RULE) as server:
         backup, _ = snapshot(server)
         assert server.command("restore", backup).status == 401
-        assert [restore(server, bad).status for bad in (b"", backup[:-5], backup, backup)] == [400, 400, 200, 429]
-    with Server() as server:
-        assert [restore(server, b"nonsense").status for _ in range(6)] == [400] * 6
-        assert "in a row have failed" in until("the command rests", lambda: (it := restore(server, b"x")).status == 429 and it.json["error"])
-        until("a good file is taken", lambda: restore(server, backup).status == 200)
+        assert [limited(server, bad).status for bad in (b"", backup[:-5], backup, backup)] == [400, 400, 200, 429]
+    with Server(APACHES_RULE) as server:
+        assert [limited(server, b"nonsense").status for _ in range(6)] == [400] * 6
+        assert "in a row have failed" in until("the command rests", lambda: (it := limited(server, b"x")).status == 429 and it.json["error"])
+        until("a good file is taken", lambda: limited(server, backup).status == 200)
+
+
+def test_the_admin_key_is_not_rate_limited_and_leaves_the_limit_to_others():
+    with Server(APACHES_RULE) as server:
+        statuses = [server.command("snapshot", auth="ip", has_key=it).status for it in (True, True, False, False, True)]
+        assert statuses == [200, 200, 200, 429, 200]
 
 
 def test_the_commands_can_be_switched_off():

@@ -259,6 +259,8 @@ def test_alone():
             server.settings = ADMIN + settings
             server.launch()
             cluster.wait_serving()
+            # Without the admin key, only the login counts.
+            (server.data / "ringkeeper/admin-key").unlink()
 
         restart("")
         expect(server.mode == "standalone", f"the server is {server.mode}")

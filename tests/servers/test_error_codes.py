@@ -111,6 +111,8 @@ def test_other_members_are_asked_for_changes_before_the_beginning(desk):
 
 def test_a_continuous_backup_waits_for_the_rate_limit(desk, tmp_path):
     for member in desk.order:
+        # The admin key is exempt from the limit.
+        (member.data / "ringkeeper/admin-key").unlink()
         http(member, "/commands/snapshot")
     assert "the backup waits" in desk.run("backup", "save", "--follow", tmp_path, "--give-up", "100ms", code=1)
 

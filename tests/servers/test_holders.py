@@ -27,8 +27,8 @@ SETTINGS = f"minSessionTimeout=2000\nmaxSessionTimeout={LONG_MS}\n"
 
 
 @contextlib.contextmanager
-def running(members: int | list[str]) -> Iterator[tuple[Ensemble, Desk]]:
-    cluster = Ensemble(members, tick=1000, calm=True, settings=SETTINGS + "leaderConnectDelayDuringRetryMs=1000\n")
+def running(members: int | list[str], settings: str = "") -> Iterator[tuple[Ensemble, Desk]]:
+    cluster = Ensemble(members, tick=1000, calm=True, settings=SETTINGS + settings + "leaderConnectDelayDuringRetryMs=1000\n")
     desk = Desk(cluster)
     desk.variables |= SUPER
     for member in cluster.members:
@@ -114,6 +114,21 @@ def test_every_way_to_end_a_session_waits_for_its_holder(size: int) -> None:
         holder.check_replaced_through(asked)
 
 
+def test_the_admin_key_ends_a_session_and_a_refusal_announces_no_wait() -> None:
+    with running(3) as (cluster, desk):
+        for name in SUPER:
+            del desk.variables[name]
+        home, asked = cluster.followers()
+        holder = Holder(home, LONG_MS)
+        (home.data / "ringkeeper/admin-key").unlink()
+        said = desk.run("end-session", holder.session, "--admin", home.admin, code=1)
+        assert "only the super user" in said and "Waiting" not in said, said
+        desk.run("end-session", holder.session, "--admin", asked.admin, "--now")
+        with asked.connect() as client:
+            client.sync()
+            assert not client.exists("/lock")
+
+
 def test_the_console_waits_beyond_its_usual_time_limit() -> None:
     with running(1) as (cluster, _):
         holder = Holder(cluster[1], timeout_ms=26_000)
@@ -150,9 +165,12 @@ def test_a_restore_waits_for_its_holders(size: int, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("size", [1, 3])
 def test_an_interrupted_restore_changes_nothing(size: int, tmp_path: Path) -> None:
-    with running(size) as (cluster, desk):
-        for name in SUPER:  # The super user is exempt from the rate limit.
+    with running(size, "ringkeeper.adminOpenToWorld=true\n") as (cluster, desk):
+        # The super user and the admin key are exempt from the rate limit.
+        for name in SUPER:
             del desk.variables[name]
+        for member in cluster.members:
+            (member.data / "ringkeeper/admin-key").unlink()
         desk.run("backup", "save", tmp_path / "backup")
         leader = leader_of(cluster)
         holder = Holder(leader, LONG_MS).client
