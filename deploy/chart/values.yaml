@@ -129,6 +129,9 @@ backup:
   size: 8Gi
   storageClass: ""
   existingClaim: ""
+  # With tls.client.auth=need: a Secret with tls.crt and tls.key, which the Job presents in place of the members' certificate.
+  # Set it if the members' certificate lacks the extended key usage clientAuth.
+  existingTlsSecret: ""
   # Resources of the backup pod. To verify a backup, the pod needs enough memory to load all znodes.
   resources: {}
 

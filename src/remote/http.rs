@@ -6,10 +6,12 @@ mod transfer;
 
 use std::io::{self, ErrorKind, Read};
 use std::net::IpAddr;
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use login::Credentials;
 pub use login::{Otherwise, Sender};
+use ringkeeper_auth::tls;
 use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 pub use transfer::{Head, Transfer};
@@ -18,6 +20,10 @@ use super::codes::{Code, Coded};
 use ringkeeper_client::{Error, Options, Outage, Protocol, dial, parse_address};
 
 pub const ADMIN_PORT: u16 = 8080;
+
+/// If set, this process uses it for admin ports in place of the TLS in [`Options`]. A command in a server's container
+/// needs that, because the admin port can have other stores than the client port, or TLS while the client port has none.
+pub static ADMIN_TLS: OnceLock<tls::Client> = OnceLock::new();
 
 type Answer = Result<Value, Coded<Error>>;
 
@@ -65,8 +71,8 @@ fn with_port<T>(options: &Options, server: &str, attempt: impl Fn(&Port) -> Resu
             "{server}: this command takes only one admin port; name it with --admin"
         )));
     }
-    let (tls, address) = match (server.split_once("://"), &options.tls) {
-        (None, tls) => (tls.clone(), server),
+    let (tls, address) = match (server.split_once("://"), ADMIN_TLS.get().or(options.tls.as_ref())) {
+        (None, tls) => (tls.cloned(), server),
         (Some(("http", address)), _) => (None, address),
         (Some(("https", address)), Some(tls)) => (Some(tls.clone()), address),
         _ => return Err(Error::unreachable(format!("{server}: write http://, or https:// with --trust-store"))),

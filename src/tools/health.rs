@@ -85,11 +85,15 @@ fn no_quorum_reason(config: &Config) -> Option<String> {
 /// A TLS client that uses the server's own stores to reach a local port. It skips host name verification, because the
 /// certificate need not include the loopback address.
 pub(crate) fn client_with_server_stores(settings: &Settings) -> Result<Option<ringkeeper_auth::tls::Client>, String> {
+    open_as_client(settings).map(Context::into_client)
+}
+
+pub(crate) fn open_as_client(settings: &Settings) -> Result<Context, String> {
     // Only the TLS settings between members can open outgoing connections, so present these settings as that kind.
     // Errors would then name `ssl.quorum.*` keys. Replace that prefix with the one that the operator has used.
     let as_client = Settings { others: PeerKind::Members, dialled_are_named: false, ..settings.clone() };
     let named_as_configured = |why: String| why.replace(PeerKind::Members.prefix(), settings.others.prefix());
-    Context::open(&as_client, &|path| std::fs::read(path)).map(Context::into_client).map_err(named_as_configured)
+    Context::open(&as_client, &|path| std::fs::read(path)).map_err(named_as_configured)
 }
 
 fn get(port: &HttpPort, target: &str) -> Result<Value, String> {

@@ -103,6 +103,11 @@ def converted(pod, apache=APACHE, binary=BINARY):
     return pod
 
 
+def test_a_give_back_without_the_volumes_fails(tmp_path):
+    variables = os.environ | {"ZOO_DATA_DIR": str(tmp_path), "ZOO_DATA_LOG_DIR": str(tmp_path)}
+    assert "Is the volume mounted?" in run(BINARY, "container", "give-back", env=variables, fails=True)
+
+
 @pytest.mark.parametrize("has_log_volume", [False, True])
 @pytest.mark.parametrize("apache", ["apache38", "apache39"])
 def test_a_lone_server_is_rolled_back_and_migrated_again(pods, apache, has_log_volume):

@@ -18,20 +18,30 @@ spec:
 {{- $variables := append (include "ringkeeper.asSuper" $ | fromYamlArray) (dict "name" "RINGKEEPER_ADMIN" "value" (join "," $admins)) }}
 {{- $mounts := list (dict "name" "backups" "mountPath" "/backups") }}
 {{- $volumes := list (dict "name" "backups" "persistentVolumeClaim" (dict "claimName" (.existingClaim | default $name))) }}
+{{- $ownCertificate := tpl (.existingTlsSecret | default "") $ }}
 {{- with $side := $d.backupTls }}
-  {{- $store := get $d.stores $side }}{{ $tls := get $v.tls $side }}{{ $sources := list }}
-  {{- /* The pod gets the private key only if the port asks for a certificate. */}}
-  {{- $kinds := dict "Truststore" "TRUST" }}{{ if and (eq $side "client") (eq $tls.auth "need") }}{{ $_ := set $kinds "Keystore" "KEY" }}{{ end }}
+  {{- /* Each path in /tls, with its Secret and key. Both stores may be one file, and Kubernetes rejects a path that is listed twice. */}}
+  {{- $store := get $d.stores $side }}{{ $tls := get $v.tls $side }}{{ $files := dict }}{{ $sources := list }}
+  {{- $kinds := dict "Truststore" "TRUST" }}
+  {{- if $ownCertificate }}
+    {{- range list "crt" "key" }}{{ $_ := set $files (print "backup-job." .) (list $ownCertificate (print "tls." .)) }}{{ end }}
+    {{- $variables = append $variables (dict "name" "RINGKEEPER_KEY_STORE" "value" "/tls/backup-job.crt") }}
+  {{- else if and (eq $side "client") (eq $tls.auth "need") }}
+    {{- /* The pod gets the members' private key only if the port asks for a certificate. */}}
+    {{- $_ := set $kinds "Keystore" "KEY" }}
+    {{- if eq $store.Keystore "tls.crt" }}{{ $_ = set $files "tls.key" (list $store.secret "tls.key") }}{{ end }}
+  {{- end }}
   {{- range $kind, $word := $kinds }}
-    {{- $file := get $store $kind }}{{ $items := list (dict "key" $file "path" $file) }}
-    {{- if eq $file "tls.crt" }}{{ $items = append $items (dict "key" "tls.key" "path" "tls.key") }}{{ end }}
-    {{- $sources = append $sources (dict "secret" (dict "name" $store.secret "items" $items)) }}
+    {{- $file := get $store $kind }}{{ $_ := set $files $file (list $store.secret $file) }}
     {{- $variables = append $variables (dict "name" (printf "RINGKEEPER_%s_STORE" $word) "value" (print "/tls/" $file)) }}
     {{- if $store.passwords }}
       {{- $password := print (lower $kind) "-password" }}{{ $key := and $tls.passwordsSecretName (get $tls (print "passwordsSecret" $kind "Key")) | default $password }}
-      {{- $sources = append $sources (dict "secret" (dict "name" $store.passwords "items" (list (dict "key" $key "path" $password)))) }}
+      {{- $_ = set $files $password (list $store.passwords $key) }}
       {{- $variables = append $variables (dict "name" (printf "RINGKEEPER_%s_STORE_PASSWORD_FILE" $word) "value" (print "/tls/" $password)) }}
     {{- end }}
+  {{- end }}
+  {{- range $path, $from := $files }}
+    {{- $sources = append $sources (dict "secret" (dict "name" (first $from) "items" (list (dict "key" (last $from) "path" $path)))) }}
   {{- end }}
   {{- /* Your own certificate need not name the pods: it may name only the Service, or nothing that members verify. */}}
   {{- if $tls.existingSecret }}{{ $variables = append $variables (dict "name" "RINGKEEPER_ANY_HOST_NAME" "value" "true") }}{{ end }}

@@ -141,9 +141,14 @@ pub(super) fn explain(error: &Error, (trust, key): StoreNames) -> String {
         Error::AlertReceived(Alert::CertificateRevoked) => {
             format!("it says that the certificate in {key} is revoked")
         }
-        Error::AlertReceived(
-            Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate,
-        ) => {
+        // A ringkeeper server sends this alert for exactly that cause.
+        Error::AlertReceived(Alert::UnsupportedCertificate) => {
+            format!(
+                "it rejects the certificate in {key}, which {}",
+                explain_certificate(&CertificateError::InvalidPurpose, trust)
+            )
+        }
+        Error::AlertReceived(Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown) => {
             format!("it rejects the certificate in {key}; its trust store needs that certificate's CA")
         }
         Error::AlertReceived(Alert::ProtocolVersion)

@@ -3,10 +3,12 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
+use ringkeeper_auth::tls::{Client, Settings, StoreFile};
 use ringkeeper_config::Config;
+use ringkeeper_remote::http::ADMIN_TLS;
 
 use super::layout::Layout;
-use crate::health::local_address;
+use crate::health::{local_address, open_as_client};
 
 /// This container's zoo.cfg. `None` outside a container, because a host may use the same paths for another purpose.
 pub fn own_zoo_cfg() -> Option<PathBuf> {
@@ -17,21 +19,38 @@ pub fn own_zoo_cfg() -> Option<PathBuf> {
 }
 
 /// The options for connecting to this container's server. Each key is the name of a flag, such as `server`.
+/// Also sets [`ADMIN_TLS`], if the admin port needs it.
 pub fn connection() -> Vec<(&'static str, String)> {
     let config = own_zoo_cfg().and_then(|_| Config::inspect(&super::request().ok()??).ok());
     config.map_or_else(Vec::new, |config| [ports(&config), login(&config)].concat())
 }
 
+/// A client with the port's own stores. `None` if the port would reject it, as with a certificate that lacks clientAuth.
+fn accepted_client(settings: &Settings) -> Option<Client> {
+    open_as_client(settings).ok().filter(|it| it.rejects_itself(&[]).is_none())?.into_client()
+}
+
+/// Each port is used with TLS if it has TLS, and if the server's own stores allow that.
 fn ports(config: &Config) -> Vec<(&'static str, String)> {
     let (plain, secure) = (config.client.client_addr, &config.client.secure);
-    let mut keys = Vec::from_iter(plain.or(secure.addr).map(|it| ("server", local_address(it).to_string())));
+    // A flag can name a password's file, but not the password.
+    let fits_flags = |store: &StoreFile| store.password_path.is_some() || store.password.0.is_empty();
+    let is_usable = || {
+        [&secure.tls.trust_store, &secure.tls.key_store].into_iter().all(fits_flags)
+            && accepted_client(&secure.tls).is_some()
+    };
+    let server = secure.addr.filter(|_| plain.is_none() || is_usable());
+    let uses_stores = server.is_some() && secure.tls.trust_store.location.is_some();
+    let mut keys = Vec::from_iter(server.or(plain).map(|it| ("server", local_address(it).to_string())));
     keys.retain(|(_, server)| server != ringkeeper_remote::ConnectArgs::DEFAULT_SERVER);
-    // If the server has only a TLS port, connect with the server's own key store and trust store.
-    let uses_stores = plain.is_none() && secure.tls.trust_store.location.is_some();
-    if let Some(admin) = config.http.admin.as_ref().filter(|it| it.speaks_plain) {
-        // `http://` lets the password go to the other members unencrypted, so it is only for a port that needs it.
-        let has_tls = uses_stores && admin.tls.as_ref().is_some_and(|it| it.key_store == secure.tls.key_store);
-        keys.push(("admin", format!("{}{}", if has_tls { "" } else { "http://" }, local_address(admin.address))));
+    if let Some(admin) = &config.http.admin {
+        let has_other_stores = |it: &&Settings| !uses_stores || it.key_store != secure.tls.key_store;
+        if let Some(client) = admin.tls.as_ref().filter(has_other_stores).and_then(accepted_client) {
+            let _ = ADMIN_TLS.set(client);
+        }
+        // `http://` lets the password go to the other members unencrypted, so it is only for a port without TLS.
+        let scheme = if admin.tls.is_some() { "" } else { "http://" };
+        keys.push(("admin", format!("{scheme}{}", local_address(admin.address))));
     }
     if uses_stores {
         let files = [

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use crate::error::{CommandError, Outcome};
-use ringkeeper_convert::{ExportOptions, Holdings, Volume};
+use ringkeeper_convert::{ConvertError, ExportOptions, Holdings, Volume};
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::{errln, outln};
 
@@ -41,9 +41,10 @@ pub(super) fn run(options: ExportOptions) -> Outcome {
     if let Some(report) = report {
         outln!("{report}");
     }
-    match Holdings::of(data_dir, apache_log_dir)?.apache {
-        true => outln!("Apache can start on {}.", data_dir.display()),
-        false => outln!("There is no data to give back in {}. Is the volume mounted?", data_dir.display()),
+    if !Holdings::of(data_dir, apache_log_dir)?.apache {
+        let why = format!("there is no data to give back in {}. Is the volume mounted?", data_dir.display());
+        return Err(ConvertError::Refused(why).into());
     }
+    outln!("Apache can start on {}.", data_dir.display());
     Ok(())
 }
