@@ -49,7 +49,9 @@ fn every_duration_takes_units_and_a_number_alone() {
                 false => continue,
             };
             for value in values {
-                assert!(accepts(arg, value), "{} {arg} rejects {value}", command.get_name());
+                // `backup save --keep` deletes data, so it needs a unit.
+                let is_valid = arg.get_id() != "keep" || *value != "60";
+                assert_eq!(accepts(arg, value), is_valid, "{} {arg} {value}", command.get_name());
             }
             assert!(!accepts(arg, "soon"), "{} {arg}", command.get_name());
             count += 1;

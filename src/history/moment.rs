@@ -76,6 +76,9 @@ const RFC_3339: Format = format_description!(
     version = 2,
     "[year]-[month]-[day][first [t][ ]][hour]:[minute][optional [:[second][optional [[first [.][,]][subsecond]]]]]"
 );
+/// The same without colons, as in the names that `backup save --rotate` gives its files.
+const FILE_NAME: Format =
+    format_description!(version = 2, "[year]-[month]-[day]t[hour][minute][second][optional [.[subsecond]]]");
 /// `mon dec 28 11:09:09`, with which the output of `date` and `zkCli.sh stat` begins.
 const DATE_COMMAND: Format = format_description!(
     version = 2,
@@ -97,7 +100,7 @@ fn parse_time(lower: &str) -> Option<WallMs> {
         let rest = formats.iter().try_fold(lower.as_bytes(), |rest, format| parsed.parse_items(rest, format).ok())?;
         OffsetDateTime::try_from(parsed).ok().filter(|_| rest.is_empty())
     };
-    let time = read(&[RFC_3339, ZONE]).or_else(|| read(&[DATE_COMMAND, ZONE, YEAR]))?;
+    let time = [&[RFC_3339, ZONE][..], &[FILE_NAME, ZONE], &[DATE_COMMAND, ZONE, YEAR]].into_iter().find_map(read)?;
     // The library accepts more than RFC 3339 does.
     if time.year() < 0 || time.offset().whole_hours().abs() > 23 {
         return None;
@@ -140,6 +143,7 @@ mod tests {
         for text in [
             "2026-03-01T03:00:00Z",
             "2026-03-01t03:00z",
+            "2026-03-01T030000.000Z",
             " 2026-03-01 03:00:00 UTC\n",
             "2026-03-01T05:00:00+02:00",
             "2026-03-01T05:00:00+0200",

@@ -1,10 +1,13 @@
 """`backup save` never destroys an earlier file that may have the only copy of some data."""
 
 import gzip
+import re
 import shutil
+import subprocess
 
 import pytest
 from desk import SUPER, Desk
+from fixture import servers, wait_for
 
 
 class Job:
@@ -20,6 +23,10 @@ class Job:
     def write(self, path, value):
         with self.server.connect() as client:
             (client.set if client.exists(path) else client.create)(path, value)
+
+    def delete(self, path):
+        with self.server.connect() as client:
+            client.delete(path)
 
     def save(self, code=0):
         return self.desk.run("backup", "save", *self.target, code=code, env=SUPER)
@@ -148,3 +155,76 @@ def test_a_new_sibling_does_not_hide_a_lost_znode(job, tmp_path, other_writes):
         client.create("/app/third")
     assert "RK7031" not in job.save()
     assert [it.name for it in job.holders(b"ONLY-COPY")] == ["zk.snapshot.kept-1"]
+
+
+@pytest.mark.parametrize("is_refilled", [False, True])
+@pytest.mark.parametrize("rotates", [False, True])
+def test_the_backup_of_a_tree_that_clients_have_emptied_is_kept(job, rotates, is_refilled):
+    job = job(rotates)
+    job.write("/app", b"ONLY-COPY")
+    with job.server.connect() as client:
+        client.create("/survivor", flags=1)
+        job.save()
+        job.delete("/app")
+        if is_refilled:
+            job.write("/app", b"default")
+        assert ["RK7031" in job.save() for _ in range(3)] == [True, False, False]
+    assert (len(job.holders(b"ONLY-COPY")), len(list(job.folder.iterdir()))) == (1, 2)
+    if rotates:
+        restore = "backup", "restore", job.folder, "--path", "/app", "--yes"
+        before = re.search(r"give --at (\S+)", job.desk.run(*restore, code=1))[1]
+        job.desk.run(*restore, "--at", before)
+        assert job.desk.run("shell", "cat", "/app").strip() == "ONLY-COPY"
+
+
+def test_the_retention_of_a_continuous_backup_spares_an_emptied_tree(job):
+    job = job()
+    job.write("/app", b"ONLY-COPY")
+    follow = job.desk.spawn("backup", "save", "--follow", job.folder, "--keep", "1ms")
+
+    def numbers(extension):
+        return {int(it.stem) for it in job.folder.glob(f"0*.{extension}")}
+
+    try:
+        wait_for("the first part is pruned", lambda: min(numbers("log"), default=0) > 1, 60)
+        job.delete("/app")
+        wait_for("a part is kept", lambda: numbers("kept"), 60)
+        wait_for("later parts are pruned", lambda: min(numbers("log") - numbers("kept")) > max(numbers("kept")) + 1, 60)
+    finally:
+        follow.kill()
+    assert "RK7031" in follow.communicate()[0]
+    begin = re.search(r"Every moment from zxid \w+ \((\S+)\)", job.desk.run("backup", "verify", job.folder))[1]
+    assert job.desk.run("shell", "cat", "/app", "--data-dir", job.folder, "--at", begin).strip() == "ONLY-COPY"
+    assert len(job.desk.run("backup", "list", job.folder).splitlines()) == len(numbers("log"))
+
+
+def test_a_limit_that_deletes_backups_needs_a_unit(job):
+    job = job()
+    for flag in "--keep=7", "--keep=0.5", "--keep=1e3", "--keep-size=10":
+        assert "needs a unit" in job.desk.run("backup", "save", "--follow", job.folder, flag, code=2)
+
+
+@pytest.mark.parametrize("rotates", [False, True])
+def test_every_reader_takes_a_file_and_a_rotated_directory(job, tmp_path, rotates):
+    job = job(rotates)
+    place, run = job.target[0], job.desk.run
+    for value in b"older", b"newer":
+        job.write("/app", value)
+        run("backup", "save", place, *(["--rotate", 5] if rotates else []))
+    files = sorted(job.folder.iterdir())
+    assert [line.split()[0] for line in run("backup", "list", place).splitlines()] == list(map(str, files))
+    assert run("backup", "verify", place).count("is intact") == len(files)
+    assert "newer" in run("shell", "cat", "/app", "--data-dir", place) and "/app" in run("inspect", place, "--znodes", "/")
+    assert "no transactions" in run("history", "/app", "--data-dir", place, code=9)
+    with (tmp_path / "copy").open("wb") as copy:
+        subprocess.run([servers.ringkeeper_binary(), "backup", "cat", place], stdout=copy, check=True)
+    assert "newer" in run("shell", "cat", "/app", "--data-dir", tmp_path / "copy")
+    job.delete("/app")
+    run("backup", "restore", place, "--yes")
+    assert run("shell", "cat", "/app").strip() == "newer"
+    if rotates:
+        for at in files[0].name.rpartition("-")[0], re.search(r"zxid (\w+)", run("backup", "verify", files[0]))[1]:
+            assert "older" in run("shell", "cat", "/app", "--data-dir", place, "--at", at)
+        assert "begins only at" in run("backup", "restore", place, "--at", "1h ago", code=1)
+        files[0].write_bytes(files[0].read_bytes()[:-30])
+        assert f"damaged:\n  {files[0]}" in run("backup", "verify", place, code=1)

@@ -1,12 +1,14 @@
 """Data that a restore has replaced stays on the disk until the operator asks for its removal."""
 
 import os
+import pty
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
 from desk import SUPER, Desk
-from fixture import wait_for
+from fixture import servers, wait_for
 
 
 def directories(member):
@@ -15,6 +17,13 @@ def directories(member):
 
 def holds(directory: Path, value: bytes) -> bool:
     return any(value in file.read_bytes() for file in directory.glob("ringkeeper/*"))
+
+
+def purge_at_terminal(member, answer: bytes) -> int:
+    keyboard, terminal = pty.openpty()
+    with open(keyboard, "wb", buffering=0) as typed, open(terminal, "rb") as read:
+        typed.write(answer)
+        return subprocess.run([servers.ringkeeper_binary(), "purge", member.cfg, "--set-aside"], stdin=read, check=False).returncode
 
 
 @pytest.mark.parametrize("count", [1, 3])
@@ -45,7 +54,14 @@ def test_replaced_data_stays_until_it_is_purged_on_request(ensemble, tmp_path, c
     member.launch()
     made.wait_serving()
     assert directories(member) == kept
-    assert "is running" in desk.run("purge", member.cfg, "--set-aside")
+    refusal = desk.run("purge", member.cfg, "--set-aside", code=1)
+    assert "add --yes" in refusal and all(str(it) in refusal for it in kept)
+    assert "Would remove" in desk.run("purge", member.cfg, "--set-aside", "--dry-run")
+    assert purge_at_terminal(member, b"\n") == 1 and directories(member) == kept
+    if count == 1:
+        assert purge_at_terminal(member, b"y\n") == 0
+    else:
+        assert "is running" in desk.run("purge", member.cfg, "--set-aside", "--yes")
     assert not directories(member)
     with member.connect() as client:
         client.create("/after")
@@ -79,6 +95,9 @@ def test_a_repair_keeps_the_damaged_files_of_earlier_repairs(ensemble):
         wait_for("the files are renamed", lambda: "RK2108" in member.words, 60)
     assert {file.read_bytes() for file in member.data.glob("ringkeeper/snapshot.*.damaged")} == set(marks)
     wait_for("srvr names them", lambda: "Set aside: *.damaged" in member.word("srvr"), 60)
+    # The leader has the same history, so nothing is asked.
+    subprocess.run([servers.ringkeeper_binary(), "purge", member.cfg, "--set-aside"], stdin=subprocess.DEVNULL, check=True)
+    assert not list(member.data.glob("ringkeeper/*.damaged"))
 
 
 def test_without_hard_links_the_damaged_files_are_copied_before_the_repair(ensemble):

@@ -94,7 +94,7 @@ fn commands() -> String {
         - Every command that has JSON output takes `--json`. A failure is then an object on standard error, with `error` and its [`code`](codes.md).\n  \
         `health`, `ok-to-stop` and `backup verify` print that object on standard output. A `hint` in it says what to do.\n  \
         A search that finds nothing is no failure: it exits with code 1, and prints no object.\n\
-        - Durations are written like `500ms`, `30s`, `1h30m` or `7d`. A number alone means seconds (days for `cert --days`).\n  \
+        - Durations are written like `500ms`, `30s`, `1h30m` or `7d`. A number alone means seconds (days for `cert --days`). `backup save --keep` needs a unit.\n  \
         `status`, `health`, `member` and `ok-to-stop` round their total wait up to whole seconds.\n\
         - Without `--admin`, commands [find the admin port](../shell.md#finding-the-admin-port) from `--server`.\n".to_owned();
     for (title, commands) in groups::of(&Cli::command()) {

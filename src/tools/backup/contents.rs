@@ -29,7 +29,7 @@ pub(crate) struct Contents {
     /// Also of the sessions that have ended since the snapshot.
     pub highest_ids: HighestIds,
     pub zxid: Zxid,
-    /// The last time at which the server is known to have had this state. `None` for a single snapshot file.
+    /// The last time at which the server is known to have had this state. `None` for a file outside a backup's directory.
     pub time: Option<WallMs>,
     /// The server's digest for the snapshot that was loaded, if it has one.
     pub recorded_digest: Option<i64>,

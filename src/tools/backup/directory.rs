@@ -3,6 +3,8 @@
 //! Each part of the backup has two files, such as `00000001.snapshot` and `00000001.log`, and can be restored alone.
 //! The log is created last and deleted first, so a part exists exactly as long as its log does.
 //!
+//! An empty file such as `00000001.kept` exempts a part from the retention limits.
+//!
 //! Each log has a header, [`LogHeader`]. It holds the snapshot's `zxid` and `time`, and the last zxid of the previous
 //! part. Its flag `continues_previous` means that no transaction is missing between the two parts.
 
@@ -66,9 +68,7 @@ fn damaged(path: &Path, why: impl Display) -> CommandError {
 /// Lists the parts, oldest first. Fails if there are none.
 pub(super) fn parts(directory: &Path) -> Outcome<Vec<Part<'_>>> {
     match list_parts(directory, "log").map_err(with_path(directory))? {
-        parts if parts.is_empty() => {
-            Err(damaged(directory, "this directory contains no backup from `backup save --follow`"))
-        }
+        parts if parts.is_empty() => Err(super::rotation::no_backup(directory)),
         parts => Ok(parts),
     }
 }
@@ -93,6 +93,14 @@ impl Part<'_> {
 
     pub(super) fn log(&self) -> PathBuf {
         self.directory.join(format!("{:08}.log", self.number))
+    }
+
+    pub(super) fn kept_mark(&self) -> PathBuf {
+        self.directory.join(format!("{:08}.kept", self.number))
+    }
+
+    pub(super) fn is_kept(&self) -> bool {
+        self.kept_mark().exists()
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -215,7 +223,7 @@ pub(super) fn state_at(directory: &Path, moment: Option<Moment>) -> Outcome<Cont
         match found {
             Ok(later) => {
                 let why = format!("zxid {zxid} occurs twice, because the servers have lost data");
-                return Err(choice_of_times(&why, &earlier, &later));
+                return Err(choice_of_times(&why, [&earlier, &later].map(time_of)));
             }
             Err(why) if why.code() != Some(NOT_COVERED) => return Err(why),
             Err(_) => found = Ok(earlier),
@@ -224,8 +232,12 @@ pub(super) fn state_at(directory: &Path, moment: Option<Moment>) -> Outcome<Cont
     found
 }
 
-fn choice_of_times(why: &str, earlier: &Contents, later: &Contents) -> CommandError {
-    let [earlier, later] = [earlier, later].map(|it| utc(it.time.unwrap_or_default()));
+fn time_of(contents: &Contents) -> WallMs {
+    contents.time.unwrap_or_default()
+}
+
+pub(super) fn choice_of_times(why: &str, times: [WallMs; 2]) -> CommandError {
+    let [earlier, later] = times.map(utc);
     let choice = format!("give --at {earlier} for the state before the loss, or --at {later} for the one after it");
     CommandError::new(NOT_COVERED, format!("{why}: {choice}"))
 }
@@ -288,7 +300,7 @@ pub(super) fn check_no_loss(directory: &Path, newest: &Contents) -> Outcome {
     let Some(pair) = losses.max_by_key(|pair| pair[1].header().ok().map(|it| it.previous_end_zxid)) else {
         return Ok(());
     };
-    Err(choice_of_times("the servers have lost data", &pair[0].replay(None)?.contents, newest))
+    Err(choice_of_times("the servers have lost data", [&pair[0].replay(None)?.contents, newest].map(time_of)))
 }
 
 impl Part<'_> {

@@ -24,6 +24,7 @@ use super::directory::{Part, list_parts};
 use super::log::{Frame, LogError, LogHeader, entries};
 use super::members::{Member, MemberStates, Members, Product, unanswered, unsent};
 use super::save::{self, Fault, Output};
+use super::succession::Succession;
 use super::{is_stdio, print_stderr, with_path};
 use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::records::utc;
@@ -51,17 +52,25 @@ const PARTS_MIN: usize = 2;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct FollowArgs {
-    /// With --follow: the minimum retention time
-    #[arg(long, default_value = "7d", value_parser = parse_duration, value_name = "TIME")]
+    /// With --follow: the minimum retention time, with a unit, like 7d or 12h
+    #[arg(long, default_value = "7d", value_parser = |text: &str| with_unit(text, "7d or 12h", parse_duration), value_name = "TIME")]
     keep: Duration,
 
-    /// With --follow: above this size, delete the oldest files even within --keep
-    #[arg(long, default_value = "10G", value_parser = parse_size, value_name = "SIZE")]
+    /// With --follow: above this size, like 10G or 500M, delete the oldest files even within --keep
+    #[arg(long, default_value = "10G", value_parser = |text: &str| with_unit(text, "10G or 500M", parse_size), value_name = "SIZE")]
     keep_size: u64,
 
     /// With --follow: exit with an error if no member has served for this long
     #[arg(long, default_value = "1h", value_parser = parse_duration, value_name = "TIME")]
     give_up: Duration,
+}
+
+/// Parses a limit that deletes backups. A number alone would mean seconds or bytes, and so delete almost all of them.
+fn with_unit<T>(text: &str, examples: &str, parse: fn(&str) -> Result<T, &'static str>) -> Result<T, String> {
+    match text.trim().parse::<f64>() {
+        Ok(_) => Err(format!("this limit deletes backups, so it needs a unit, like {examples}")),
+        Err(_) => Ok(parse(text)?),
+    }
 }
 
 /// The part that is being written.
@@ -489,9 +498,11 @@ impl<'a> ContinuousBackup<'a> {
         }
     }
 
-    /// Removes the oldest parts that are older than `--keep`, or that exceed `--keep-size`.
+    /// Removes the oldest parts that are older than `--keep`, or that exceed `--keep-size`. A part whose data the servers
+    /// have lost may be the last copy. So it is marked as kept instead, and no longer counts.
     fn prune(&self, now: Option<WallMs>) -> Outcome {
-        let parts = list_parts(self.directory, "log").map_err(with_path(self.directory))?;
+        let mut parts = list_parts(self.directory, "log").map_err(with_path(self.directory))?;
+        parts.retain(|part| !part.is_kept());
         let mut bytes: u64 = parts.iter().map(Part::bytes).sum();
         let is_old = |start: LogHeader| now.is_some_and(|now| age(start.time, now) >= self.limits.keep);
         let mut first = 0;
@@ -499,12 +510,24 @@ impl<'a> ContinuousBackup<'a> {
         while parts.len() - first > PARTS_MIN
             && (bytes > self.limits.keep_size || parts[first + 1].header().is_ok_and(is_old))
         {
-            bytes = bytes.saturating_sub(parts[first].bytes());
-            durable::remove(&parts[first].log()).map_err(with_path(&parts[first].log()))?;
+            let (part, newest) = (parts[first], parts[parts.len() - 1]);
+            bytes = bytes.saturating_sub(part.bytes());
+            if Succession::of_files(&part.snapshot(), &newest.snapshot())?.is_loss() {
+                durable::replace(&part.kept_mark(), b"").map_err(with_path(&part.kept_mark()))?;
+                let file = part.snapshot();
+                log_line(&format!(
+                    "the servers no longer have the data of {}, so that part is kept [RK7031]",
+                    file.display()
+                ));
+            } else {
+                durable::remove(&part.log()).map_err(with_path(&part.log()))?;
+            }
             first += 1;
         }
         let snapshots = list_parts(self.directory, "snapshot").map_err(with_path(self.directory))?;
-        for part in snapshots.iter().filter(|part| parts.get(first).is_some_and(|first| part.number < first.number)) {
+        let is_removed =
+            |part: &&Part<'_>| !part.is_kept() && parts.get(first).is_some_and(|it| part.number < it.number);
+        for part in snapshots.iter().filter(is_removed) {
             fs::remove_file(part.snapshot()).map_err(with_path(&part.snapshot()))?;
         }
         Ok(())

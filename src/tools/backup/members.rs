@@ -53,8 +53,6 @@ pub(super) struct Facts {
     pub znodes: usize,
     pub sessions: Option<usize>,
     /// What a restore has to wait for.
-    /// The default is for members of 0.7.0, and goes with the first release that cannot upgrade from 0.7.0.
-    #[serde(default)]
     pub end_wait: EndWait,
     /// The member's clock, in milliseconds since 1970.
     time: i64,

@@ -5,7 +5,9 @@
 //! | `save`, `rotation` | save one snapshot to a file or a pipe, and keep the newest few |
 //! | `succession` | decide whether a new backup may replace an earlier one |
 //! | `follow` | the continuous backup, `save --follow` |
-//! | `directory`, `log`, `followed` | read the files of a continuous backup |
+//! | `open` | open a file, a rotated directory or a continuous backup, and load a state from it |
+//! | `directory`, `log` | read the files of a continuous backup |
+//! | `list`, `past` | show a backup's files, and its past states and changes |
 //! | `verify` | load a whole backup, and check it |
 //! | `restore`, `prepare` | restore into a running ensemble, or into an empty data directory |
 //! | `members`, `contents`, `progress` | choose a member, hold a backup in memory, and report progress |
@@ -13,9 +15,11 @@
 mod contents;
 mod directory;
 mod follow;
-pub(crate) mod followed;
+mod list;
 mod log;
 mod members;
+mod open;
+mod past;
 mod prepare;
 mod progress;
 mod restore;
@@ -27,7 +31,7 @@ mod verify;
 use std::path::{Path, PathBuf};
 
 pub(crate) use contents::Contents;
-pub(crate) use restore::load_state;
+pub(crate) use open::Backup;
 use ringkeeper_sys::{errln, outln};
 
 use crate::error::{Explain, Outcome};
@@ -48,14 +52,14 @@ enum Command {
     Verify(verify::VerifyArgs),
     /// Restore all data or one subtree from a backup, or prepare a new member's data directory.
     Restore(restore::RestoreArgs),
-    /// List the backups that `save --rotate` has written to a directory, oldest first.
+    /// List the snapshots of a backup, oldest first.
     List {
-        /// The directory
+        /// A file or directory from `backup save`
         dir: PathBuf,
     },
-    /// Write a backup file to standard output, to copy it out of a container.
+    /// Write a backup to standard output, to copy it out of a container.
     Cat {
-        /// The backup
+        /// A file from `backup save`, or a directory for its newest state
         file: PathBuf,
     },
 }
@@ -65,8 +69,8 @@ pub fn run(args: &BackupArgs) -> Outcome {
         Command::Save(args) => save::run(args).or_code("RK7010"),
         Command::Verify(args) => verify::run(args).or_code("RK7011"),
         Command::Restore(args) => restore::run(args).or_code("RK7014"),
-        Command::List { dir } => rotation::list(dir).or_code("RK7011"),
-        Command::Cat { file } => rotation::cat(file).or_code("RK7011"),
+        Command::List { dir } => list::list(dir).or_code("RK7011"),
+        Command::Cat { file } => list::cat(file).or_code("RK7011"),
     }
 }
 

@@ -2,9 +2,8 @@
 //!
 //! The backup is loaded and checked before anything is sent to a server.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use ringkeeper_client::Options;
@@ -18,17 +17,18 @@ use ringkeeper_wire::base::{Zxid, path};
 
 use super::contents::Contents;
 use super::members::{Limits, Member, MemberArgs, Members, Product};
+use super::open::Backup;
 use super::progress::Meter;
-use super::{directory, is_stdio, prepare, print_stderr, print_stdout};
-use crate::error::{CommandError, Explain, Outcome};
+use super::{is_stdio, prepare, print_stderr, print_stdout};
+use crate::error::{CommandError, Outcome};
 use crate::history::{RestoreFlags, restore_subtree};
 use crate::operate::records::utc;
-use crate::operate::with_progress;
+use crate::operate::{confirm, with_progress};
 use crate::shell::text::plural;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RestoreArgs {
-    /// A file from `backup save`, a directory from `backup save --follow`, or - for standard input
+    /// A file or directory from `backup save`, or - for standard input
     backup: PathBuf,
 
     /// For a directory: the state at this time (RFC 3339, "2h ago") or zxid [default: the newest]
@@ -143,7 +143,7 @@ pub(super) fn run(args: &RestoreArgs) -> Outcome {
         return Ok(());
     }
     if !args.yes {
-        confirm(args)?;
+        confirm(is_stdio(&args.backup))?;
         // The user may have taken a long time to confirm, so find the leader again.
         let shown = leader;
         (leader, reachable) = self::leader(&mut members).map_err(unchanged)?;
@@ -209,28 +209,7 @@ fn unchanged(why: impl Into<CommandError>) -> CommandError {
 }
 
 fn load(args: &RestoreArgs) -> Outcome<Contents> {
-    load_state(&args.backup, args.at, args.ignore_digest)
-}
-
-/// Loads and checks a backup file, or the state of a continuous backup at `at`.
-pub(crate) fn load_state(path: &Path, at: Option<Moment>, ignore_digest: bool) -> Outcome<Contents> {
-    if !is_stdio(path) && path.is_dir() {
-        let contents = directory::state_at(path, at)?;
-        if at.is_none() {
-            directory::check_no_loss(path, &contents)?;
-        }
-        return Ok(contents);
-    }
-    if at.is_some() {
-        return Err(CommandError::new(directory::NOT_COVERED, "a backup file holds only one state")
-            .hint("--at needs a directory from `backup save --follow`"));
-    }
-    let contents = Contents::load(path)?;
-    match contents.compare_digests().about(path.display()) {
-        Err(why) if ignore_digest => print_stderr(&format!("warning: {}", why.line())),
-        compared => compared?,
-    }
-    Ok(contents)
+    Backup::open(&args.backup).state_to_restore(args.at, args.ignore_digest)
 }
 
 fn leader(members: &mut Members) -> Outcome<(Member, Vec<Member>)> {
@@ -262,21 +241,6 @@ fn describe_effect(contents: &Contents, leader: &Member) -> String {
         leader.ensemble(),
         contents.ensemble,
     )
-}
-
-fn confirm(args: &RestoreArgs) -> Outcome {
-    // If the backup comes from standard input, the answer must be read from the controlling terminal.
-    let terminal = match is_stdio(&args.backup) {
-        true => io::stderr().is_terminal().then(|| File::open("/dev/tty").ok()).flatten(),
-        false => io::stdin().is_terminal().then(|| File::open("/dev/stdin").ok()).flatten(),
-    };
-    let terminal = terminal.ok_or_else(|| unchanged("add --yes to go on"))?;
-    let _ = write!(io::stderr(), "Go on? [y/N] ");
-    let answer = BufReader::new(terminal).lines().next().and_then(Result::ok).unwrap_or_default();
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err("nothing was changed".into()),
-    }
 }
 
 /// Sends the backup to the leader, and returns the zxid of the restored state. An error says whether the data is

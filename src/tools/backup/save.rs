@@ -107,7 +107,7 @@ fn protect_earlier(draft: &Draft, saved: &Saved) -> Outcome {
                 saved.zxid
             ));
         }
-        Succession::Branches | Succession::Unreadable(_) => {}
+        Succession::Branches | Succession::Emptied | Succession::Unreadable(_) => {}
     }
     let mut names = (1..).map(|number| path.with_added_extension(format!("kept-{number}")));
     let kept = names.find(|it| it.symlink_metadata().is_err()).expect("the numbers do not end");
@@ -120,6 +120,7 @@ fn protect_earlier(draft: &Draft, saved: &Saved) -> Outcome {
 pub(super) fn warn_of_kept(succession: &Succession, kept: &Path) {
     let why = match succession {
         Succession::Unreadable(why) => format!("the earlier file is not a readable backup ({why})"),
+        Succession::Emptied => "the servers have none of the earlier backup's znodes left".to_owned(),
         _ => "the earlier backup may have writes that the servers do not have".to_owned(),
     };
     print_stderr(&format!("warning: {why}, so it is kept as {} [RK7031]", kept.display()));
@@ -173,7 +174,9 @@ impl Output {
         };
         match path.metadata() {
             _ if is_stdio(path) => stream(ringkeeper_sys::output::file()),
-            Ok(found) if found.is_dir() => Err(with_path(path)("this is a directory; name a file, or give --follow")),
+            Ok(found) if found.is_dir() => {
+                Err(with_path(path)("this is a directory; name a file, or give --rotate or --follow"))
+            }
             Ok(found) if !found.is_file() => stream(OpenOptions::new().write(true).open(path)),
             // Replace the target of a symbolic link, and keep the link.
             Ok(_) => path.canonicalize().and_then(|path| draft(&path)).map(Output::Draft).map_err(with_path(path)),

@@ -15,6 +15,8 @@ use ringkeeper_history::undo::is_system;
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::{Zxid, path};
 
+use super::with_path;
+
 /// Bounds the memory to about 64 MB, apart from the parents with new children. Larger backups are read several times, each time for a part of the paths.
 const ZNODES_PER_PASS: u64 = 1_000_000;
 /// `recover` and a restore into a new ensemble skip at least this many epochs. An election skips none.
@@ -28,6 +30,8 @@ pub(super) enum Succession {
     /// The data was restored or recovered since, or has lost writes and got new ones, or has no znode left that shows
     /// its origin. The earlier backup may have the only copy of some writes.
     Branches,
+    /// None of the earlier backup's persistent znodes is left.
+    Emptied,
     /// The earlier file is damaged, or is no backup. Holds the cause.
     Unreadable(String),
     /// The earlier backup has the data of another ensemble.
@@ -37,6 +41,16 @@ pub(super) enum Succession {
 }
 
 impl Succession {
+    /// Whether the earlier backup has data that the servers have certainly lost.
+    pub(super) fn is_loss(&self) -> bool {
+        matches!(self, Succession::Emptied | Succession::Foreign(_) | Succession::Precedes(_))
+    }
+
+    /// As [`Succession::of`], for a new backup that has a name.
+    pub(super) fn of_files(earlier: &Path, new: &Path) -> Result<Succession, String> {
+        Succession::of(earlier, &File::open(new).map_err(with_path(new))?).map_err(|why| why.to_string())
+    }
+
     /// Compares the file `earlier` with the backup `new`. Fails if `new` cannot be read.
     pub(super) fn of(earlier: &Path, new: &File) -> Result<Succession, ConvertError> {
         let file = match File::open(earlier) {
@@ -57,6 +71,7 @@ impl Succession {
             Err(why) => return Ok(Succession::Unreadable(why.to_string())),
         };
         let (mut shares_znode, mut lacks_write, mut reuses_zxid) = (false, false, false);
+        let mut keeps_data = false;
         let (passes, mut head) = (count.div_ceil(ZNODES_PER_PASS).max(1), None);
         for pass in 0..passes {
             let (mut znodes, mut parents) = (Vec::new(), BTreeMap::<u64, Creations>::new());
@@ -77,6 +92,7 @@ impl Succession {
                 if path != "/" {
                     let is_shared = then.is_some_and(|then| now.is_same_znode(then));
                     shares_znode |= is_shared;
+                    keeps_data |= is_shared && !now.is_transient;
                     reuses_zxid |= !is_shared && now.czxid <= earlier_zxid;
                 }
             })?);
@@ -94,6 +110,8 @@ impl Succession {
         } else if zxid < earlier_zxid && lacks_write {
             // A lower zxid alone proves no loss: the member may only lag behind in opening and closing sessions.
             Succession::Precedes(earlier_zxid)
+        } else if has_data && !keeps_data {
+            Succession::Emptied
         } else if !is_related || is_other || lacks_write || zxid.epoch() - earlier_zxid.epoch() >= SKIPPED_EPOCHS_MIN {
             Succession::Branches
         } else {

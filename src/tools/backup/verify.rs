@@ -1,6 +1,6 @@
 //! `ringkeeper backup verify`: loads a backup as a restore would, and reports what it contains.
 //!
-//! Every part of a continuous backup is replayed.
+//! Every file of a rotated directory is loaded, and every part of a continuous backup is replayed.
 
 use std::path::{Path, PathBuf};
 
@@ -10,31 +10,45 @@ use serde_json::{Value, json};
 use super::contents::Contents;
 use super::directory::{self, Part, Replayed};
 use super::log::LogError;
-use super::{is_stdio, print_stderr, print_stdout, with_path};
+use super::open::Backup;
+use super::{print_stderr, print_stdout, rotation, with_path};
 use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::records::utc;
 use crate::shell::text::plural;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct VerifyArgs {
-    /// A file from `backup save`, a directory from `backup save --follow`, or - for standard input
+    /// A file or directory from `backup save`, or - for standard input
     backup: PathBuf,
 
     /// Print the result as JSON, and the report on standard error. The fields are ok, zxid, znodes, identity and
-    /// (for a directory) gaps; after a failure, ok, error and code
+    /// (for a continuous backup) gaps; after a failure, ok, error and code
     #[arg(long)]
     json: bool,
 }
 
 pub(super) fn run(VerifyArgs { backup, json }: &VerifyArgs) -> Outcome {
     let report: fn(&str) = if *json { print_stderr } else { print_stdout };
-    let found =
-        if !is_stdio(backup) && backup.is_dir() { check_directory(backup, report) } else { file(backup, report) };
-    found.map(|summary| {
-        if *json {
-            print_stdout(&summary.to_string());
+    let summary = Backup::open(backup).check(report)?;
+    if *json {
+        print_stdout(&summary.to_string());
+    }
+    Ok(())
+}
+
+impl Backup {
+    /// Prints what can be restored. Errors: the backup is damaged.
+    pub(crate) fn describe(&self) -> Outcome {
+        self.check(print_stdout).map(drop)
+    }
+
+    fn check(&self, report: fn(&str)) -> Outcome<Value> {
+        match self {
+            Backup::File(path) => file(path, report),
+            Backup::Rotated(dir) => rotated(dir, report),
+            Backup::Continuous(dir) => continuous(dir, report),
         }
-    })
+    }
 }
 
 fn summary(Contents { zxid, tree, ensemble, .. }: &Contents) -> Value {
@@ -56,6 +70,31 @@ fn file(path: &Path, report: fn(&str)) -> Outcome<Value> {
     Ok(summary(&contents))
 }
 
+/// Returns the summary of the newest file.
+fn rotated(dir: &Path, report: fn(&str)) -> Outcome<Value> {
+    let (mut errors, mut newest) = (Vec::new(), None);
+    for path in rotation::files(dir)? {
+        match Contents::load(&path).and_then(|it| it.compare_digests().about(path.display()).map(|()| it)) {
+            Ok(contents) => {
+                report(&format!("{} is intact: {contents}, from {}.", path.display(), contents.ensemble));
+                newest = Some(summary(&contents));
+            }
+            // A running `backup save --rotate` has just deleted this old file.
+            Err(_) if path.symlink_metadata().is_err() => {}
+            Err(why) => errors.push(why),
+        }
+    }
+    check_none_damaged(errors)?;
+    if let Err(why) = rotation::check_no_loss(dir) {
+        report(&format!("warning: {}", why.sentence()));
+    }
+    newest.ok_or_else(|| rotation::no_backup(dir))
+}
+
+fn check_none_damaged(errors: Vec<CommandError>) -> Outcome {
+    CommandError::join(errors, "\n  ").map_or(Ok(()), |errors| Err(errors.after("the backup is damaged:\n  ")))
+}
+
 /// A period in which every state can be restored.
 struct Range {
     from: String,
@@ -64,12 +103,7 @@ struct Range {
     transactions: u64,
 }
 
-/// Prints which moments can be restored. Errors: the backup is damaged.
-pub(crate) fn directory(path: &Path) -> Outcome {
-    check_directory(path, print_stdout).map(drop)
-}
-
-fn check_directory(path: &Path, report: fn(&str)) -> Outcome<Value> {
+fn continuous(path: &Path, report: fn(&str)) -> Outcome<Value> {
     let parts = directory::parts(path)?;
     let (mut ranges, mut errors, mut newest) = (Vec::<Range>::new(), Vec::new(), None);
     for (index, part) in parts.iter().enumerate() {
@@ -82,7 +116,9 @@ fn check_directory(path: &Path, report: fn(&str)) -> Outcome<Value> {
                 continue;
             }
         };
-        errors.extend(check_end(part, &replayed, parts.get(index + 1), report).err().map(CommandError::from));
+        // The parts that followed a kept part may have been pruned.
+        let next = parts.get(index + 1).filter(|next| !part.is_kept() || next.number == part.number + 1);
+        errors.extend(check_end(part, &replayed, next, report).err().map(CommandError::from));
         replayed.clock_warning().inspect(|warning| report(&format!("warning: {warning}")));
         let Replayed { start, contents, mut transactions, .. } = replayed;
         // Merge this part with the previous range if no transaction is missing between them.
@@ -100,9 +136,7 @@ fn check_directory(path: &Path, report: fn(&str)) -> Outcome<Value> {
         ));
     }
     directory::lone_snapshot_warning(path)?.inspect(|warning| report(warning));
-    if let Some(errors) = CommandError::join(errors, "\n  ") {
-        return Err(errors.after("the backup is damaged:\n  "));
-    }
+    check_none_damaged(errors)?;
     let (newest, mut summary, ensemble) = newest.ok_or("the backup was deleted while it was read")?;
     report(&format!("The backup is intact: {newest}. Every digest is the one that the server had."));
     report(&format!("The backup is from {ensemble}."));

@@ -1,4 +1,4 @@
-//! Chooses where `history` and `undo` read the history from: the running members, a data directory, or a continuous
+//! Chooses where `history` and `undo` read the history from: the running members, a data directory, or a
 //! backup. Paths in this file include the chroot.
 
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use ringkeeper_wire::base::WallMs;
 
 use super::members::Members;
 use super::offline;
-use crate::backup::followed;
+use crate::backup::Backup;
 use crate::error::{CommandError, Outcome};
 use crate::operate::records::utc;
 use crate::operate::with_progress;
@@ -32,7 +32,7 @@ pub(super) struct Place {
     #[arg(long)]
     json: bool,
 
-    /// Read offline from a data directory, a zoo.cfg's data directory, or a `backup save --follow` directory.
+    /// Read offline from a data directory, a zoo.cfg's data directory, or a backup.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
@@ -66,15 +66,13 @@ pub(crate) fn moment(text: &str) -> Outcome<Moment> {
 pub(crate) enum Source {
     Members(Box<Members>),
     Directory(PathBuf),
-    /// A directory of `backup save --follow`.
-    Backup(PathBuf),
+    Backup(Backup),
 }
 
 impl Source {
     pub(crate) fn open(shell: &Shell, data_dir: Option<&Path>) -> Outcome<Source> {
         Ok(match data_dir {
-            Some(directory) if followed::is_continuous_backup(directory) => Source::Backup(directory.to_owned()),
-            Some(directory) => Source::Directory(directory.to_owned()),
+            Some(path) => Backup::recognize(path).map_or_else(|| Source::Directory(path.to_owned()), Source::Backup),
             None => Source::Members(Box::new(Members::find(shell)?)),
         })
     }
@@ -86,7 +84,7 @@ impl Source {
         with_progress(READING, || match self {
             Source::Members(members) => members.past(path, moment, depth),
             Source::Directory(directory) => offline::past(directory, path, moment, depth).map_err(unreadable),
-            Source::Backup(directory) => followed::past(directory, path, at, depth).map_err(unreadable),
+            Source::Backup(backup) => backup.past(path, at, depth).map_err(unreadable),
         })
     }
 
@@ -97,7 +95,7 @@ impl Source {
             Source::Directory(directory) => {
                 all_pages(filter, wanted, |it| offline::changes(directory, it).map_err(unreadable))
             }
-            Source::Backup(directory) => followed::changes(directory, filter, wanted).map_err(unreadable),
+            Source::Backup(backup) => backup.changes(filter, wanted).map_err(unreadable),
         })
     }
 }

@@ -16,12 +16,12 @@ use super::disk::{Disk, FileKind, each_transaction, read_snapshot};
 use super::records::{Transaction, Znode};
 use super::summary::{Summary, TransactionLimit};
 use super::{with_path, with_progress};
-use crate::backup::followed;
+use crate::backup::Backup;
 use crate::error::{Explain, Outcome};
 
 #[derive(Clone, Debug, Args)]
 pub struct InspectArgs {
-    /// A zoo.cfg, a data directory, a `backup save --follow` directory, or one snapshot, backup, journal or log file.
+    /// A zoo.cfg, a data directory, a directory from `backup save`, or one snapshot, backup, journal or log file.
     pub path: PathBuf,
 
     /// Directory of the journal, if separate (dataLogDir).
@@ -65,16 +65,17 @@ pub fn inspect(args: &InspectArgs) -> Outcome {
 fn print(args: &InspectArgs, out: &mut LineWriter) -> Outcome {
     let path = args.path.as_path();
     let reading = format!("reading {}", path.display());
-    if followed::is_continuous_backup(path) {
+    // A single file is read below, because it may also be a snapshot in ringkeeper's own format.
+    if let Some(backup) = path.is_dir().then(|| Backup::recognize(path)).flatten() {
         return match args {
             InspectArgs { transactions: true, .. } => {
-                followed::each_transaction(path, &mut |entry| out.put(&Transaction::of(entry, args.values)))
+                backup.each_transaction(&mut |entry| out.put(&Transaction::of(entry, args.values)))
             }
-            InspectArgs { znodes: Some(_), .. } => znodes(&followed::newest_tree(path)?, args, out),
+            InspectArgs { znodes: Some(_), .. } => znodes(&backup.state_to_read(None)?.tree, args, out),
             InspectArgs { json: true, .. } => {
-                Err(with_path(path)("for a continuous backup, --json needs --transactions or --znodes").into())
+                Err(with_path(path)("for a backup's directory, --json needs --transactions or --znodes").into())
             }
-            _ => followed::describe(path),
+            _ => backup.describe(),
         };
     }
     let is_directory = path.metadata().map_err(with_path(path))?.is_dir();

@@ -41,6 +41,9 @@ mod summary;
 use ringkeeper_sys::errln;
 
 use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -71,6 +74,25 @@ pub(crate) fn with_progress<T>(doing: &str, work: impl FnOnce() -> T) -> T {
         });
         work()
     })
+}
+
+/// Asks at the terminal whether to go on. Without a terminal it fails, and names `--yes`.
+///
+/// `is_input_data`: the command reads data from standard input, so the answer must come from the controlling terminal.
+pub(crate) fn confirm(is_input_data: bool) -> Result<(), &'static str> {
+    let terminal = match is_input_data {
+        true => io::stderr().is_terminal().then(|| File::open("/dev/tty").ok()).flatten(),
+        false => {
+            io::stdin().is_terminal().then(|| io::stdin().as_fd().try_clone_to_owned().ok().map(File::from)).flatten()
+        }
+    };
+    let terminal = terminal.ok_or("nothing was changed: add --yes to go on")?;
+    let _ = write!(io::stderr(), "Go on? [y/N] ");
+    let answer = BufReader::new(terminal).lines().next().and_then(Result::ok).unwrap_or_default();
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err("nothing was changed"),
+    }
 }
 
 /// Puts the name of a file in front of its error.

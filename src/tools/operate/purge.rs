@@ -2,7 +2,7 @@
 //! also the only code that deletes data that is set aside.
 
 use std::fs::{self, File};
-use std::io::{BufReader, Write};
+use std::io::{self, BufReader, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -14,9 +14,10 @@ use ringkeeper_sys::output;
 use ringkeeper_wire::base::Zxid;
 
 use super::disk::{Disk, Format};
-use super::{with_path, with_progress};
+use super::{confirm, with_path, with_progress};
 use crate::error::{Explain, Outcome};
 use crate::service::ServerFiles;
+use crate::shell::text::size;
 
 #[derive(Clone, Debug, Args)]
 pub struct PurgeArgs {
@@ -36,6 +37,10 @@ pub struct PurgeArgs {
     /// delete only that data.
     #[arg(long)]
     set_aside: bool,
+
+    /// Do not ask before --set-aside deletes writes that may exist nowhere else.
+    #[arg(short, long)]
+    yes: bool,
 
     /// Only list what would be deleted.
     #[arg(long)]
@@ -72,8 +77,7 @@ fn run(args: &PurgeArgs) -> Outcome {
         // A running server never reads the data that it has set aside. A replacement that is under way keeps its copy.
         Err(LockError::Taken { .. }) if args.set_aside && args.keep.is_none() => {
             let (in_use, unused): (Vec<_>, _) = SetAside::list(&dirs).into_iter().partition(|it| it.is_in_use(&dirs));
-            let paths = Vec::from_iter(unused.into_iter().flat_map(|it| it.paths));
-            remove(&paths, args.dry_run, "no old data is set aside")?;
+            remove(&confirmed_paths(unused, &dirs, args)?, args.dry_run, "no old data is set aside")?;
             for SetAside { name, .. } in in_use {
                 print_line(&format!("Keeping {name}, because the server has not replaced those files yet."));
             }
@@ -105,7 +109,9 @@ fn run(args: &PurgeArgs) -> Outcome {
     let mut to_remove = with_progress("reading", || unneeded_files(&dirs, keep)).map_err(unreadable)?;
     // The files that remain may be a fresh copy. They must be on the disk before the older ones are gone.
     dirs.sync().map_err(|error| format!("nothing is deleted, because the data cannot be synced: {error}"))?;
-    to_remove.extend(SetAside::list(&dirs).into_iter().filter(|_| args.set_aside).flat_map(|it| it.paths));
+    if args.set_aside {
+        to_remove.extend(confirmed_paths(SetAside::list(&dirs), &dirs, args)?);
+    }
     // When a member gets a snapshot from the leader, it keeps its earlier files for history queries. The server does
     // not need them to start, so they are always deleted.
     to_remove.extend(dirs.history_files().earlier_folders());
@@ -114,6 +120,25 @@ fn run(args: &PurgeArgs) -> Outcome {
         print_line(&format!("Keeping {place}, which is set aside. --set-aside deletes it."));
     }
     Ok(())
+}
+
+/// Returns the paths of `all`, once the user has agreed to lose the writes that may exist only there.
+fn confirmed_paths(all: Vec<SetAside>, dirs: &DataDirs, args: &PurgeArgs) -> Outcome<Vec<PathBuf>> {
+    let paths = Vec::from_iter(all.iter().flat_map(|it| it.paths.clone()));
+    // A member sets damaged files aside only when it copies the same history from the leader. They are no directories.
+    let is_last_copy = |it: &SetAside| it.paths.iter().any(|path| path.is_dir()) && !it.is_in_use(dirs);
+    let last_copies = Vec::from_iter(all.into_iter().filter(is_last_copy).map(SetAside::describe));
+    if !last_copies.is_empty() && !args.yes {
+        let _ = writeln!(io::stderr(), "This data may have acknowledged writes that exist nowhere else:");
+        for data in last_copies {
+            let _ = writeln!(io::stderr(), "  {} ({})", data.places.join(" and "), size(data.bytes as i64));
+        }
+        let _ = writeln!(io::stderr(), "To look at them, or to get them back: `ringkeeper help RK2008`");
+        if !args.dry_run {
+            confirm(false)?;
+        }
+    }
+    Ok(paths)
 }
 
 /// `why_none` explains an empty list.

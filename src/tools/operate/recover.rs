@@ -41,8 +41,7 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
     pub lost: Vec<i64>,
 
-    /// A file from `backup save`, or a directory from `backup save --follow`. Its data is used if it is newer than the
-    /// survivors' data.
+    /// A file or directory from `backup save`. Its data is used if it is newer than the survivors' data.
     #[arg(long, value_name = "BACKUP")]
     pub backup: Option<PathBuf>,
 

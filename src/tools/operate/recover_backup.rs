@@ -9,7 +9,7 @@ use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Zxid, path};
 use ringkeeper_zab::View;
 
-use crate::backup::{Contents, load_state};
+use crate::backup::{self, Contents};
 use crate::error::{CommandError, Explain, Outcome};
 
 pub(super) struct Backup {
@@ -24,7 +24,7 @@ impl Backup {
     /// Loads the backup, and fails unless it is from the survivors' ensemble. `identity` is that ensemble's identity,
     /// and `own` is this survivor's tree.
     pub(super) fn load(place: &Path, at: Option<Moment>, identity: Option<&String>, own: &Tree) -> Outcome<Backup> {
-        let contents = load_state(place, at, false).or_code("RK7011")?;
+        let contents = backup::Backup::open(place).state_to_restore(at, false).or_code("RK7011")?;
         let is_foreign = match identity.zip(contents.ensemble.identity.as_ref()) {
             Some((own, other)) => own != other,
             None => !may_be_related(own, &contents.tree),

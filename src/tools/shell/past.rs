@@ -18,7 +18,7 @@ pub(crate) struct When {
     /// Read the state at this time: 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID'
     #[arg(long, value_name = "TIME")]
     pub at: Option<String>,
-    /// Read offline from a data directory, a zoo.cfg's data directory, or a `backup save --follow` directory
+    /// Read offline from a data directory, a zoo.cfg's data directory, or a backup
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 }

@@ -77,10 +77,16 @@ pub(crate) fn span(time: Duration) -> String {
 }
 
 pub(crate) fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let power = ["", "k", "m", "g"].iter().position(|name| name.eq_ignore_ascii_case(unit));
-    let bytes = number.parse::<u32>().ok().zip(power).map(|(number, power)| u64::from(number) << (10 * power));
-    bytes.ok_or("write a size like 100, 4k, 500M or 10G")
+    let lower = text.trim().to_ascii_lowercase();
+    let (number, unit) = lower.split_at(lower.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(lower.len()));
+    let unit = unit.trim_start().strip_suffix('b').unwrap_or(unit.trim_start());
+    let power = ["", "k", "m", "g", "t"]
+        .iter()
+        .position(|name| unit == *name || !name.is_empty() && unit.strip_suffix('i') == Some(name));
+    // Up to this size, a float holds every whole number.
+    let is_exact = |bytes: &f64| *bytes < (1_u64 << 53) as f64 && (power > Some(0) || bytes.fract() == 0.0);
+    let bytes = number.parse::<f64>().ok().zip(power).map(|(number, power)| number * (1_u64 << (10 * power)) as f64);
+    bytes.filter(is_exact).map(|bytes| bytes as u64).ok_or("write a size like 100, 4k, 500M or 1.5G")
 }
 
 pub(crate) fn host_name() -> String {
@@ -100,7 +106,13 @@ mod tests {
     #[test]
     fn the_units_of_a_size_are_powers_of_1024() {
         assert_eq!(["100", "4k", "500M", "10G"].map(parse_size), [100, 4096, 500 << 20, 10 << 30].map(Ok));
-        assert!(["", "k", "-1", "1.5m", "1t"].iter().all(|text| parse_size(text).is_err()));
+        assert_eq!(["10GB", "10Gi", "10 GiB", "10737418240", "10737418240B"].map(parse_size), [Ok(10 << 30); 5]);
+        assert_eq!(["1.5G", "1T"].map(parse_size), [3 << 29, 1 << 40].map(Ok));
+        assert!(
+            ["", "k", "-1", "1.5", "1i", "1bb", "1x", "1.2.3k", "99999999T"]
+                .iter()
+                .all(|text| parse_size(text).is_err())
+        );
     }
 
     #[test]
