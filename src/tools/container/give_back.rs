@@ -11,6 +11,7 @@ use ringkeeper_server::DataDirs;
 use ringkeeper_sys::{errln, outln};
 
 use super::layout::Layout;
+use super::volumes::{Lifetime, Volumes};
 use crate::adopt::configured_dirs;
 
 /// `dataDir` and `dataLogDir`.
@@ -41,7 +42,10 @@ pub(super) fn run(options: ExportOptions) -> Outcome {
     if let Some(report) = report {
         outln!("{report}");
     }
-    if !Holdings::of(data_dir, apache_log_dir)?.apache {
+    // As an init container, the command also runs on the empty volume of a new pod, which must be able to start.
+    let is_pods_volume =
+        std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() && Volumes::find().lifetime(data_dir) >= Lifetime::Pod;
+    if !Holdings::of(data_dir, apache_log_dir)?.apache && !is_pods_volume {
         let why = format!("there is no data to give back in {}. Is the volume mounted?", data_dir.display());
         return Err(ConvertError::Refused(why).into());
     }
