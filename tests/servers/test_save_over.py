@@ -195,7 +195,11 @@ def test_the_retention_of_a_continuous_backup_spares_an_emptied_tree(job):
     assert "RK7031" in follow.communicate()[0]
     begin = re.search(r"Every moment from zxid \w+ \((\S+)\)", job.desk.run("backup", "verify", job.folder))[1]
     assert job.desk.run("shell", "cat", "/app", "--data-dir", job.folder, "--at", begin).strip() == "ONLY-COPY"
-    assert len(job.desk.run("backup", "list", job.folder).splitlines()) == len(numbers("log"))
+    assert len(job.desk.run("backup", "list", job.folder).splitlines()) == len(numbers("snapshot"))
+    assert "give --at" in job.desk.run("backup", "restore", job.folder, "--dry-run", code=1)
+    job.desk.run("backup", "save", job.folder, "--rotate", 2)
+    [rotated] = job.folder.glob("*Z-*.snapshot")
+    assert all(str(rotated) in job.desk.run("backup", command, job.folder) for command in ("list", "verify"))
 
 
 def test_a_limit_that_deletes_backups_needs_a_unit(job):

@@ -148,8 +148,8 @@ def disturbed(rig, line, root, marker, act):
 
 
 def finish(rig, said):
-    """Only the printed command names the server."""
-    rig.run("bash", "-c", re.search("To finish: (.*)", said)[1], **OWNER, RINGKEEPER_SERVER="127.0.0.1:1")
+    """Only the printed command names the server and the user."""
+    rig.run("bash", "-c", re.search("To finish: (.*)", said)[1], RINGKEEPER_PASSWORD="word", RINGKEEPER_SERVER="127.0.0.1:1")
 
 
 def a_refusal_comes_before_the_first_change(rig):
@@ -175,6 +175,7 @@ def an_interrupted_command_is_finished(rig):
             code, said = disturbed(rig, writer.large, root := large(rig), marker, lambda process: process.send_signal(signal.SIGINT))
             same((writer.large, code), (writer.large, 130))
             has(said, r"interrupted; 1000 of 1105 changes are made, and the next is")
+            has(said, "To finish: .* --user owner")
             finish(rig, said)
             same((writer.large, state(rig, root)), (writer.large, state(rig, undisturbed)))
 
@@ -183,6 +184,7 @@ def an_acl_that_shuts_its_author_out_is_finished(rig):
     code, said = disturbed(rig, "acl -ry @/from ip:127.0.0.1:c", root := large(rig), NEW_ACL, lambda it: it.send_signal(signal.SIGINT))
     same(code, 130)
     finish(rig, said)
+    rig.shell("acl", "-ry", "--resume", f"{root}/from", LOCAL, code=6)
     same({tuple(json.loads(line)["acl"]) for line in state(rig, f"{root}/from").splitlines()}, {("ip:127.0.0.1:c",)})
 
 
@@ -206,6 +208,22 @@ def a_move_keeps_the_writes_of_other_clients(rig):
     rig.zk.set(f"{root}/from/k1", b"newer")
     finish(rig, said)
     same((rig.zk.exists(f"{root}/from"), rig.zk.exists(f"{root}/to").numChildren), (None, 1102))
+
+
+def a_move_overwrites_no_unrelated_target(rig):
+    root = f"/rule{next(NUMBERS)}"
+    rig.put({f"{root}/{name}/value": name.encode() for name in ("older", "from", "younger")})
+    before = rig.dump(root)
+    run(rig, "mv -y --resume @/from @/older", root, code=4)
+    run(rig, "mv -y --resume @/from @/younger", root, code=5)
+    same(rig.dump(root), before)
+
+
+def a_password_that_looks_like_a_hash_is_refused(rig):
+    root, password = vault(rig), "A" * 42 + "Q="
+    for line in f"acl -y {root}/open", f"create {root}/new --acl":
+        done = rig.shell(*line.split(), f"digest:owner:{password}:r", code=2, **OWNER | {"RINGKEEPER_PASSWORD": password})
+        has(done.err, "your password")
 
 
 def a_quota_is_foreseen(rig):
@@ -241,4 +259,5 @@ def an_interrupted_undo_is_finished(rig):
 
 CHECKS = [every_command_is_judged, no_value_gets_unexpected_readers, a_refusal_comes_before_the_first_change,
           an_interrupted_command_is_finished, an_acl_that_shuts_its_author_out_is_finished, a_move_keeps_the_writes_of_other_clients]
-OWN_CHECKS = [a_quota_is_foreseen, a_hard_quota_needs_enforcement, an_interrupted_undo_is_finished]
+OWN_CHECKS = [a_move_overwrites_no_unrelated_target, a_password_that_looks_like_a_hash_is_refused,
+              a_quota_is_foreseen, a_hard_quota_needs_enforcement, an_interrupted_undo_is_finished]

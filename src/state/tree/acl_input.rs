@@ -29,7 +29,9 @@ pub fn parse(entry: &str) -> Result<Acl, &'static str> {
 
 /// Refuses an entry that a server would store, although no login can ever match it.
 pub fn check(entry: &Acl) -> Result<(), &'static str> {
-    let hash = || entry.id.id.split_once(':').and_then(|(_, hash)| BASE64_STANDARD.decode(hash).ok());
+    // A generated password of hexadecimal digits is valid Base64 too.
+    let text = entry.id.id.split_once(':').map(|(_, it)| it).filter(|it| !it.bytes().all(|it| it.is_ascii_hexdigit()));
+    let hash = || BASE64_STANDARD.decode(text?).ok();
     if entry.id.scheme == "digest" && !hash().is_some_and(|it| HASH_BYTES.contains(&it.len())) {
         return Err(
             "the id of a digest entry must be USER:HASH, and not USER:PASSWORD; log in as that user and choose the scheme `auth`",
@@ -64,8 +66,15 @@ mod tests {
             let entry = format!("digest:{}:r", digest_id(DigestAlg::from_name(name).unwrap(), b"app:word"));
             assert_eq!(checked(&entry), Ok(entry));
         }
-        // The last password is valid Base64, as generated passwords often are.
-        for id in ["app:word", "app", "app:", "app:x", "app:0123456789abcdef0123456789abcdef"] {
+        // The last passwords are valid Base64, as generated passwords often are.
+        for id in [
+            "app:word",
+            "app",
+            "app:",
+            "app:x",
+            &format!("app:{}", "g".repeat(32)),
+            &format!("app:{}", "0f".repeat(32)),
+        ] {
             assert!(checked(&format!("digest:{id}:cdrwa")).unwrap_err().contains("USER:HASH"), "{id}");
         }
     }

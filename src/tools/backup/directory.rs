@@ -298,7 +298,9 @@ pub(super) fn check_no_loss(directory: &Path, newest: &Contents) -> Outcome {
     let losses = parts.windows(2).filter(|pair| pair[1].follows_loss());
     // Of several losses, the one with the highest zxid has probably lost the most.
     let Some(pair) = losses.max_by_key(|pair| pair[1].header().ok().map(|it| it.previous_end_zxid)) else {
-        return Ok(());
+        let Some(kept) = parts.iter().rfind(|part| part.is_kept()) else { return Ok(()) };
+        let why = format!("the servers lost their data after {}", kept.snapshot().display());
+        return Err(choice_of_times(&why, [kept.header()?.time, time_of(newest)]));
     };
     Err(choice_of_times("the servers have lost data", [&pair[0].replay(None)?.contents, newest].map(time_of)))
 }

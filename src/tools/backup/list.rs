@@ -7,10 +7,10 @@ use std::path::Path;
 use ringkeeper_sys::output;
 
 use super::contents::Contents;
-use super::directory::parts;
+use super::directory::list_parts;
 use super::open::Backup;
 use super::save::Output;
-use super::{is_stdio, print_stdout, rotation, with_path};
+use super::{is_stdio, print_stderr, print_stdout, rotation, with_path};
 use crate::error::Outcome;
 use crate::shell::text::size;
 
@@ -28,11 +28,17 @@ pub(super) fn list(path: &Path) -> Outcome {
             print_stdout(&format!("{}  {bytes}", file.display()));
             Ok(())
         }
-        Backup::Rotated(dir) => rotation::files(&dir)?.iter().try_for_each(|file| print(file, "")),
-        Backup::Continuous(dir) => parts(&dir)?.iter().try_for_each(|part| {
-            let start = part.header().map_or("a damaged start".to_owned(), |it| it.zxid_and_time());
-            print(&part.snapshot(), &format!("  and a log of {} from {start}", size_of(&part.log())?))
-        }),
+        Backup::Rotated(dir) | Backup::Continuous(dir) => {
+            let (files, parts) = (rotation::files(&dir)?, list_parts(&dir, "log").map_err(with_path(&dir))?);
+            if files.is_empty() {
+                print_stderr(&format!("{} has no backups.", dir.display()));
+            }
+            files.iter().try_for_each(|file| {
+                let Some(part) = parts.iter().find(|it| it.snapshot() == *file) else { return print(file, "") };
+                let start = part.header().map_or("a damaged start".to_owned(), |it| it.zxid_and_time());
+                print(file, &format!("  and a log of {} from {start}", size_of(&part.log())?))
+            })
+        }
     }
 }
 

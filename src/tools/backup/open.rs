@@ -25,7 +25,15 @@ impl Backup {
     pub(crate) fn open(path: &Path) -> Backup {
         match path.to_owned() {
             file if is_stdio(path) || !path.is_dir() => Backup::File(file),
-            dir if list_parts(path, "log").is_ok_and(|parts| !parts.is_empty()) => Backup::Continuous(dir),
+            dir if list_parts(path, "log").is_ok_and(|parts| !parts.is_empty()) => {
+                if let Some(newest) = rotation::dated(path).ok().and_then(|mut files| files.pop()) {
+                    let file = newest.file.display();
+                    print_stderr(&format!(
+                        "warning: only the continuous backup is used; to use {file}, name that file"
+                    ));
+                }
+                Backup::Continuous(dir)
+            }
             dir => Backup::Rotated(dir),
         }
     }

@@ -66,14 +66,16 @@ fn names(dir: &Path) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-/// All backup files, oldest first.
+/// All backup files. Those that [`rotate`] has named come last, oldest first.
 pub(super) fn files(dir: &Path) -> Result<Vec<PathBuf>, String> {
-    Ok(names(dir)?.iter().map(|name| dir.join(name)).collect())
+    let dated = Vec::from_iter(dated(dir)?.into_iter().map(|it| it.file));
+    let others = Vec::from_iter(names(dir)?.iter().map(|name| dir.join(name)).filter(|file| !dated.contains(file)));
+    Ok([others, dated].concat())
 }
 
 /// A file that [`rotate`] has named.
 pub(super) struct Dated {
-    file: PathBuf,
+    pub file: PathBuf,
     time: WallMs,
     /// What follows the time. The files of one rotation have the same ending.
     ending: String,
@@ -125,6 +127,6 @@ pub(super) fn check_no_loss(dir: &Path) -> Outcome {
     if !Succession::of_files(&earlier.file, &newest.file)?.is_loss() {
         return Ok(());
     }
-    let why = format!("the newest backup lacks the data of {}", earlier.file.display());
+    let why = format!("the servers lost their data after {}, and may have been repaired since", earlier.file.display());
     Err(choice_of_times(&why, [earlier.time, newest.time]))
 }

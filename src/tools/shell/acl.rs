@@ -5,12 +5,12 @@ use std::ffi::OsStr;
 use clap::Args;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
-use ringkeeper_client::Client;
+use ringkeeper_client::{Client, Error};
 use ringkeeper_history::undo::{Rights, Step};
 use ringkeeper_state::tree::acl::{permits, redact};
 use ringkeeper_state::tree::acl_input::{self, is_incomplete};
 use ringkeeper_state::tree::auth::AuthRules;
-use ringkeeper_wire::base::{Acl, Id, Perms};
+use ringkeeper_wire::base::{Acl, ErrorCode, Id, Perms};
 
 use super::context::Shell;
 use super::failure::Kind;
@@ -18,7 +18,7 @@ use super::output::{Cell, note};
 use super::text::plural;
 use super::walk::{Visit, Walk, WalkOptions};
 use super::{batch, exposure, preflight};
-use crate::error::{Explain, Outcome};
+use crate::error::{CommandError, Explain, Outcome};
 
 /// Parses an entry that is to be written. Unlike clap's own errors, its errors do not quote the argument, which may
 /// contain a password.
@@ -56,8 +56,16 @@ pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
         let mut walk =
             Walk::new(&client, &path, WalkOptions { acl: true, skips_system: true, ..WalkOptions::default() });
         let is_locked = |visit: &Outcome<Visit>| args.resume && visit.as_ref().is_err_and(|it| it.is(Kind::Denied));
-        let visits = walk.by_ref().filter(|visit| !is_locked(visit)).collect::<Outcome<_>>()?;
+        let visits: Vec<Visit> = walk.by_ref().filter(|visit| !is_locked(visit)).collect::<Outcome<_>>()?;
         if let Some(first) = walk.denied.first() {
+            // The root is changed last. And a znode that has the new ACL is hidden only if that ACL hides it.
+            let reads = |it: &Acl| it.id.scheme == "auth" && it.perms & Perms::READ != 0;
+            if visits.is_empty()
+                || args.entries.iter().any(reads)
+                || with_rights(&client, |rights| (rights.may)(&args.entries, Perms::READ))?
+            {
+                return Err(CommandError::from(Error::Refused(ErrorCode::NoAuth)).about(first));
+            }
             note(&format!(
                 "Left out: {} that you may not read, such as {first}.",
                 plural(walk.denied.len(), "subtree")
@@ -79,6 +87,7 @@ pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
 }
 
 fn change(shell: &Shell, client: &Client, path: &str, args: &AclArgs, mut visits: Vec<Visit>) -> Outcome {
+    exposure::check_own_password(client, &args.entries)?;
     if args.resume {
         let wanted = exposure::Wanted::new(client, &args.entries)?;
         // Whoever sees the hashes may change the ACL again, and thereby gets the exact one.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper_client::{Client, Error, Options, pipelined};
+use ringkeeper_client::{Client, Error, Login, Options, pipelined};
 use ringkeeper_history::undo::{Step, upwards};
 use ringkeeper_state::tree::acl::redact;
 use ringkeeper_state::tree::acl_input::{is_incomplete, restricts_reading};
@@ -47,6 +47,7 @@ pub(super) fn admit<'a>(
 ) -> Outcome {
     let (mut is_protected, mut unchosen) = (BTreeMap::<&str, bool>::new(), Vec::new());
     for (path, acl) in planned {
+        check_own_password(client, acl)?;
         *is_protected.entry(path).or_default() |= protection.covers(Some(acl));
         if acl.is_empty() {
             *acl = OPEN_ACL.to_vec();
@@ -55,7 +56,7 @@ pub(super) fn admit<'a>(
     }
     let refuse = |path: &str, protected: &str| {
         let why = format!("{path} would be open to all, unlike {protected}");
-        Err(Kind::Usage.because(why).hint("give it an ACL, or add --no-acl"))
+        Err(Kind::Usage.because(why).hint("create it with `create --acl`, or add --no-acl"))
     };
     // The present znodes that decide, each with one new znode that it decides about.
     let mut deciding = BTreeMap::new();
@@ -77,6 +78,17 @@ pub(super) fn admit<'a>(
         }
     }
     Ok(())
+}
+
+/// A generated password can look like a hash, so `acl_input::check` cannot refuse it. This check knows one password.
+pub(super) fn check_own_password(client: &Client, acl: &[Acl]) -> Outcome {
+    let Some(Login::Digest(user)) = &client.options().login else { return Ok(()) };
+    match acl.iter().any(|it| it.id.scheme == "digest" && it.id.id.split_once(':') == Some(user.pair())) {
+        true => {
+            Err(Kind::Usage.because("a digest entry has your password in the place of its hash; write auth::PERMS"))
+        }
+        false => Ok(()),
+    }
 }
 
 /// The steps that create the missing znodes above `path`, which are empty. They are open to all, unless the nearest

@@ -37,10 +37,11 @@ impl FromArgMatches for GivenConnection {
         let options = [("data_dir", "data-dir"), ("admin", "admin")].into_iter().chain(options);
         let given = options.chain([("profile", "profile")]).filter_map(|(id, name)| {
             let value = matches.try_get_raw(id).ok()??.next_back()?.to_string_lossy();
-            // A variable may have been set for this one command. Without its servers, another ensemble would be changed.
+            // A variable may have been set for this one command. Without it, the printed command could reach another
+            // ensemble, or run as another user.
             let is_kept = match matches.value_source(id)? {
                 ValueSource::CommandLine => true,
-                ValueSource::EnvVariable => matches!(id, "server" | "profile") && !value.is_empty(),
+                ValueSource::EnvVariable => id != "admin" && !value.is_empty(),
                 _ => false,
             };
             is_kept.then(|| (name.to_owned(), value.into_owned()))

@@ -210,7 +210,7 @@ fn set(shell: &Shell, path: &str, wanted: [Option<i64>; 2], is_soft: bool) -> Ou
     batch::create_parents(&client, &batch::missing_parents(&client, &limits_path))?;
     batch::apply(&client, &mut steps)?;
     if !is_sure {
-        note("A server refuses writes beyond this limit only if it has enforceQuota=true.");
+        note("Not every voter has told whether it enforces this limit. Each needs enforceQuota=true.");
     }
     list(shell, path)
 }
@@ -218,9 +218,10 @@ fn set(shell: &Shell, path: &str, wanted: [Option<i64>; 2], is_soft: bool) -> Ou
 /// Fails if a server is known not to enforce hard limits. The leader enforces them, and any voter may become the
 /// leader. Returns whether all voters are known to enforce them.
 fn check_enforced(shell: &Shell) -> Outcome<bool> {
-    let mut is_sure = true;
+    let (mut is_sure, mut has_leader) = (true, false);
     for (server, answer) in ServerInfo::find(shell).ask_all("srvr") {
         let answer = answer.unwrap_or_default();
+        has_leader |= matches!(field(&answer, "Mode"), Some("leader" | "standalone"));
         if answer.lines().any(|line| line == QUOTAS_ENFORCED) || field(&answer, "Mode") == Some("observer") {
             continue;
         }
@@ -234,7 +235,7 @@ fn check_enforced(shell: &Shell) -> Outcome<bool> {
         }
         is_sure = false;
     }
-    Ok(is_sure)
+    Ok(is_sure && has_leader)
 }
 
 fn remove(shell: &Shell, path: &str) -> Outcome {

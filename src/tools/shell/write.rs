@@ -181,7 +181,10 @@ fn other_acl(client: &Client, path: &str, wanted: &[Acl]) -> Outcome<Option<(Vec
     if wanted.is_empty() {
         return Ok(None);
     }
-    let Some(present) = client.acl(path).found().about(format_args!("the ACL of {path}"))? else { return Ok(None) };
+    let Some(present) = client.acl(path).found().about(format_args!("cannot compare --acl with the ACL of {path}"))?
+    else {
+        return Ok(None);
+    };
     Ok((!Wanted::new(client, wanted)?.is(&present.0)).then_some(present))
 }
 

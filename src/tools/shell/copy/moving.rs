@@ -7,14 +7,16 @@
 use clap::Args;
 use ringkeeper_client::Client;
 use ringkeeper_history::undo::{Step, has_other_readers};
+use ringkeeper_wire::base::Stat;
 
-use super::plan::{CopyStep, Plan, Subtree, plan};
+use super::plan::{CopyNode, CopyStep, Plan, Subtree, plan};
 use super::{Location, confirm_sequences, is_path, overwrites, resolve_target, znodes};
 use crate::error::Outcome;
 use crate::shell::batch::{self, Limits};
 use crate::shell::context::Shell;
 use crate::shell::exposure::{self, Protection};
 use crate::shell::failure::Kind;
+use crate::shell::output::note;
 use crate::shell::paths::{join, within};
 use crate::shell::preflight;
 use crate::shell::text::plural;
@@ -56,21 +58,28 @@ pub(crate) fn mv(shell: &Shell, args: &Move) -> Outcome {
         return Err(Kind::Usage.because(format!("{from} cannot move into itself")));
     }
     let finish = shell.command(["mv", "--resume", from, to]);
-    let (source, has_target) = (ends.read_source()?, client.stat(to, false).found() != Ok(None));
-    match (source.is_empty(), has_target, args.resume) {
-        // The last transaction was made, but its answer was lost.
-        (true, true, true) => return Ok(()),
-        (true, ..) => return Err(Kind::NoNode.because(format!("{from} does not exist"))),
-        (_, true, _) if within(to, from).is_some() => {
-            return Err(Kind::Exists.because(format!("{to}: the znode exists already")));
+    // If this user may not see the target, the first write finds out whether it exists.
+    let (source, present) = (ends.read_source()?, client.stat(to, false).wait().ok());
+    // Only a target that is younger than the source can be the work of an earlier move.
+    let may_be_copy =
+        |it: &Stat| source.get("/").is_none_or(|root| root.stat.czxid < it.czxid) && within(to, from).is_none();
+    let exists = || Kind::Exists.because(format!("{to}: the znode exists already"));
+    match (source.is_empty(), present.as_ref().map(may_be_copy), args.resume) {
+        // The last transaction may have been made, although its answer was lost.
+        (true, Some(_), true) => {
+            note(&format!("Nothing is left to move: {from} does not exist."));
+            return Ok(());
         }
-        (_, true, false) => {
-            let why = format!("{to}: the znode exists already, and may have the only copy of some znodes");
-            return Err(Kind::Exists.because(why).next_step(format!("If an earlier move has stopped: {finish}")));
+        (true, ..) => return Err(Kind::NoNode.because(format!("{from} does not exist"))),
+        (_, Some(false), _) => return Err(exists()),
+        // This is a guess, so the advice is no command that could run without a question.
+        (_, Some(true), false) => {
+            let advice = "if an earlier move has stopped, it may have the only copy of some znodes, and `mv --resume` finishes that move";
+            return Err(exists().hint(advice));
         }
         _ => {}
     }
-    let target = if has_target { ends.read(to)? } else { Subtree::new() };
+    let target = if present.is_some() { ends.read(to)? } else { Subtree::new() };
     let differences = ends.differences(&target, &source, &Subtree::new())?;
     let parents = exposure::missing_parents(&client, to, Some(Protection::Anything))?;
     let Round { copying: mut steps, deletions } = ends.round(&differences, &source)?;
@@ -128,13 +137,14 @@ impl Ends<'_> {
         }
         let mut steps = plan(target, source);
         let is_our_copy = |path: &str| copied.get(path).is_some_and(|it| it.bytes() == target[path].bytes());
-        // A client that already uses the target must not lose its write.
-        let is_newer = |(path, step): &&(&str, CopyStep<'_>)| {
-            matches!(step, CopyStep::Set { old, new } if old.stat.version > 0 && old.stat.mzxid > new.stat.mzxid)
-                && !is_our_copy(path)
+        // A value in the target is only known to be outdated if its source has changed since the move began, and no
+        // client has written the target after that.
+        let is_outdated = |old: &CopyNode, new: &CopyNode| {
+            new.stat.mzxid > if old.stat.version == 0 { target["/"].stat.czxid } else { old.stat.mzxid }
         };
-        if let Some((path, _)) = steps.iter().find(is_newer) {
-            let why = format!("{} was written after {}", join(&self.to, path), join(&self.from, path));
+        let is_doubtful = |(path, step): &&(&str, CopyStep<'_>)| matches!(step, CopyStep::Set { old, new } if !is_outdated(old, new) && !is_our_copy(path));
+        if let Some((path, _)) = steps.iter().find(is_doubtful) {
+            let why = format!("{} was written after {}, and differs", join(&self.to, path), join(&self.from, path));
             return Err(Kind::Conflict.because(why).hint("give both the value that you want to keep"));
         }
         // Its copy may be unwanted. It may also be the last one, if somebody else is moving or deleting the source.
