@@ -154,8 +154,7 @@ def test_sessions_that_the_others_lack_keep_no_member_out(ensemble, others):
         three[1].stop()
         start(three, three[1])
         assert names(three[1]) == {"common", "newer"} and "RK3120" not in three[1].words
-    # Apache does not say where its epochs have ended, so nothing proves that it has the last write.
-    assert len(list(three[1].data.glob("ringkeeper/replaced.*"))) == (others == "apache39")
+    assert not list(three[1].data.glob("ringkeeper/replaced.*"))
 
 
 def test_a_member_without_an_identity_logs_nothing_on_top_of_the_writes(ensemble):

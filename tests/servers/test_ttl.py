@@ -28,7 +28,7 @@ def test_export_keeps_ttl_znodes_or_refuses(ensemble, tmp_path):
     assert has(server, "/ttl")
 
 
-@pytest.mark.parametrize("secret", ["", "none", "a configured secret of this ensemble"], ids=["generated", "none", "configured"])
+@pytest.mark.parametrize("secret", ["", "a configured secret of this ensemble"], ids=["generated", "configured"])
 def test_a_ringkeeper_ensemble_creates_ttl_znodes_while_a_member_is_down(ensemble, secret):
     three = ensemble(3, observers=["ringkeeper"], settings=f"ringkeeper.sessionSecret={secret}\n" * bool(secret))
     file, text = ("identity", "agreed=true") if secret else ("session-secret", "version")

@@ -49,6 +49,12 @@ impl EpochEnds {
         skipping.or(reused).map(|end| end.last).filter(|_| zxid.counter() > 0)
     }
 
+    /// Whether both lineages are known to have had the same leader in `epoch` or a later one. They are then the same
+    /// up to the start of that epoch.
+    pub fn share_leader_since(&self, epoch: Epoch, other: &EpochEnds) -> bool {
+        self.0.iter().any(|end| end.next > 0 && i64::from(end.next) >= epoch.0 && other.0.contains(end))
+    }
+
     /// Whether the list has dropped the end of this transaction's epoch, so that [`EpochEnds::lacks`] cannot tell.
     pub fn has_forgotten(&self, zxid: Zxid) -> bool {
         zxid.counter() > 0 && zxid.epoch() < self.0[0].last.epoch()
@@ -115,6 +121,8 @@ mod tests {
         let later = one.with(zxid(2, 50), Epoch(3), 9);
         let lacked = [one, other, EpochEnds::default()].map(|it| later.lacks(zxid(2, 4), &it));
         assert_eq!(lacked, [None, Some(zxid(1, 7)), None]);
+        let shared = [one, other, EpochEnds::default()].map(|it| later.share_leader_since(Epoch(2), &it));
+        assert_eq!((shared, later.share_leader_since(Epoch(3), &one)), ([true, false, false], false));
     }
 
     /// Apache has led the epochs 3 and 4, or a recovery has discarded them on purpose.

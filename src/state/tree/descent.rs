@@ -83,6 +83,16 @@ impl Tree {
         self.below(ROOT).map(|slot| of_znode(self.node_at(slot))).fold(of_znode(self.node_at(ROOT)), Zxid::max)
     }
 
+    /// Whether a znode proves that this tree has the write `zxid` of `earlier`: both have it with that zxid and the same
+    /// time. Visits every znode of `earlier`.
+    pub fn shows_write_of(&self, earlier: &Tree, zxid: Zxid) -> bool {
+        earlier.below(ROOT).map(|slot| earlier.node_at(slot)).filter(|old| old.znode().mzxid() == zxid).any(|old| {
+            self.same_znode(&old).map(|node| (node.stat(), old.stat())).is_some_and(|(new, old)| {
+                (new.czxid, new.ctime) == (zxid, old.mtime) || (new.mzxid, new.mtime) == (zxid, old.mtime)
+            })
+        })
+    }
+
     /// Whether any znode of a user is in both trees.
     pub fn shares_users_znodes_with(&self, other: &Tree) -> bool {
         // A znode cannot outlive its parent, so the top level is enough.

@@ -45,6 +45,8 @@ pub(crate) struct KnownCommits {
     tag: u16,
     /// While a leader's snapshot is in memory: the last change of the tree that is on the disk.
     last_change_on_disk: Option<Zxid>,
+    /// A znode of that snapshot shows that change.
+    snapshot_has_last_change: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,6 +91,7 @@ impl KnownCommits {
             leaders_epoch_ends: EpochEnds::default(),
             tag: 0,
             last_change_on_disk: None,
+            snapshot_has_last_change: false,
         }
     }
 
@@ -332,7 +335,11 @@ impl FollowHandler<'_> {
     ) -> Result<bool, RoleExit> {
         let last_change = self.ensemble.commits.last_change(cx.core);
         let is_contradicted = self.compare_snapshot(loaded, current, last_change, cx)?;
-        self.ensemble.commits.on_snapshot(last_change);
+        let commits = &mut self.ensemble.commits;
+        commits.snapshot_has_last_change = commits.yields()
+            && commits.last_change_on_disk.is_none()
+            && loaded.tree.shows_write_of(&cx.core.tree, last_change);
+        commits.on_snapshot(last_change);
         Ok(is_contradicted)
     }
 
@@ -425,11 +432,18 @@ impl FollowHandler<'_> {
         let txn = last_change.max(Epoch::of(last_change).begin().next());
         let lacked_change = commits.leaders_epoch_ends.lacks(txn, &commits.epoch_ends);
         let lacked_change = lacked_change.filter(|_| mark("a member yields only if the ends have its last change"));
+        // Later writes can hide a lost change, so it is not enough that nothing contradicts it. A DIFF needs no proof,
+        // because the member asks for a snapshot instead.
+        let is_proven = last_change == Zxid::ZERO
+            || commits.last_change_on_disk.is_none()
+            || commits.snapshot_has_last_change
+            || commits.leaders_epoch_ends.share_leader_since(Epoch::of(last_change), &commits.epoch_ends)
+            || !mark("a member yields only with proof of its last change");
         self.following.sync.end_history_at(last_change);
-        if ends.is_none_or(|ends| ends.has_forgotten(txn)) {
-            self.following.sync.keep_old_files();
+        if let Some(after) = lacked.into_iter().chain(lacked_change).min() {
+            self.yield_or_refuse(after, cx)?;
         }
-        lacked.into_iter().chain(lacked_change).min().map_or(Ok(()), |after| self.yield_or_refuse(after, cx))
+        if is_proven { Ok(()) } else { Err(self.refuse_leader(Zxid(last_change.0 - 1), cx)) }
     }
 
     /// The leader lacks the commits after `after`. That matters only if one of them has changed a znode.

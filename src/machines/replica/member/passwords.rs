@@ -100,11 +100,6 @@ impl SharedSecret {
         now < self.clients_wait_until
     }
 
-    /// Whether a member has `ringkeeper.sessionSecret=none`, as far as this leader knows.
-    pub(super) fn is_declined_anywhere(&self) -> bool {
-        self.obstacles.iter().any(|it| it.1 == Stance::Declining)
-    }
-
     /// Rule W8. Once a member runs Apache, a client that is made to reconnect could lose its session there.
     fn expects_rollback(&self) -> bool {
         matches!(self.obstacles.iter().map(|it| it.1).max(), Some(Stance::Migrating | Stance::Declining))

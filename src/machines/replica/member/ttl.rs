@@ -60,10 +60,11 @@ impl Ensemble {
 
     /// Whether the stored state suggests that a member ran ringkeeper when it was last seen, also by another process.
     fn has_seen_only_ringkeeper(&self, secret: Option<&SharedSecret>, tree: &Tree) -> bool {
-        let has_met_all = match secret.filter(|it| !it.is_declined_anywhere()) {
+        let has_met_all = match secret {
             // It comes into force only when every member can use it, and an Apache member suspends it (rules W2, W3).
             Some(shared) => shared.secret.is_in_force(),
-            // This only shows that every voter has been up. The second rule keeps out one that runs Apache.
+            // The secret is configured. This only shows that every voter has been up, so the second rule must keep out
+            // one that has returned to Apache.
             None => self.voting.credentials.is_agreed(),
         };
         // If TTL znodes exist, no member was Apache when they were created, or it has the setting as a flag.

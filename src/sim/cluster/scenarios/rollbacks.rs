@@ -420,6 +420,32 @@ fn a_change_before_a_reused_epoch_keeps_a_member_out() {
     });
 }
 
+/// Hands the leadership back and forth until `epoch`, with a transaction in each epoch.
+fn reach_epoch(s: &mut Script, epoch: i64, [one, other]: [usize; 2]) -> Step {
+    while s.epoch().0 < epoch {
+        s.make_leader(if s.roles() == [one] { other } else { one })?;
+        end_session(s, one)?;
+    }
+    Ok(())
+}
+
+/// Both lineages have had the change's epoch, but the lists of ends no longer show that its leaders differed.
+#[test]
+fn a_change_that_the_ends_have_forgotten_keeps_a_member_out() {
+    scenario(&fault_free_plan(), "a member yields only with proof of its last change", Invariant(80), |s| {
+        let (mut before, roles @ [_, intact, other]) = fork(s, |_, _| Ok(()))?;
+        change_epoch(&mut before, roles)?;
+        set_some(&mut before, intact, "lost", 1)?;
+        let last_epoch = before.epoch().0 + 9;
+        reach_epoch(&mut before, last_epoch, [intact, other])?;
+        must_stay_out(s, before, roles, |s, leader| {
+            set_some(s, leader, "newer", 30)?;
+            reach_epoch(s, last_epoch, [leader, other])?;
+            set_some(s, leader, "newest", 30)
+        })
+    });
+}
+
 /// No znode has the zxid of the restore, and the leader's tree descends from the backup.
 #[test]
 fn a_restore_that_the_others_lack_keeps_a_member_out() {
