@@ -295,7 +295,7 @@ def the_candidate_records_applications_but_not_the_jobs():
         with lone_member(values, OBSERVING) as (objects, execute, admin):
             for step in steps(objects, ("Job-members", "Job-test", "CronJob")):
                 execute(step)
-            execute({"env": []}, ["ringkeeper", "shell", "create", "/orders"])
+            execute({"env": []}, ["ringkeeper", "shell", "create", "--no-acl", "/orders"])
             command = ["ringkeeper", "access", "refusals", "--json", f"--admin=127.0.0.1:{admin}"]
             table = json.loads(execute(steps(objects, "Job-test")[0], command))
             same((table["refusals"], []), ({it["path"] for row in table["candidate_refusals"] for it in row["paths"]}, {"/orders"}))

@@ -152,7 +152,7 @@ def bundle():
         until("good", "standalone", *at(server))
         with connect_as_super(server) as client:
             client.create("/app", b"planted-6")
-            command("shell", "--yes", "acl", "/app", "digest:planted-7:planted-8:r", *at(server))
+            command("shell", "--yes", "acl", "/app", "digest:planted-7:planted8AAAAAAAAAAAAAAAAAAA=:r", *at(server))
 
             def with_slow_request():
                 client.set("/app", b"planted-9" * 100_000)

@@ -138,11 +138,16 @@ class Trigger(Line):
         super().carry(Watched(), target)
 
 
+def heed_interrupts():
+    """A test run in the background inherits an ignored SIGINT."""
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+
+
 def disturbed(rig, line, root, marker, act):
     """Runs the line, and calls `act` with its process at the first request with `marker`. Returns the exit code and the messages."""
     way = Trigger(rig, marker, lambda: act(process))
     process = subprocess.Popen(["ringkeeper", "shell", "-s", way.address, *line.replace("@", root).split()], env=rig.env | OWNER,
-                               stderr=subprocess.PIPE, text=True)
+                               stderr=subprocess.PIPE, text=True, preexec_fn=heed_interrupts)
     said = process.communicate(timeout=120)[1]
     return process.returncode, said
 
