@@ -209,10 +209,34 @@ def a_move_keeps_the_writes_of_other_clients(rig):
     has(f"{code} {said}", "^5 .*deleted 1 znode during the move")
     has(run(rig, move, root, code=4).err, "(?s)only copy.*mv --resume")
     rig.zk.set(f"{root}/to/k1", b"newer")
-    has(run(rig, "mv -y --resume @/from @/to", root, code=5).err, "/to/k1 was written after")
+    has(run(rig, "mv -y --resume @/from @/to", root, code=5).err, "/to/k1 differs from")
     rig.zk.set(f"{root}/from/k1", b"newer")
     finish(rig, said)
     same((rig.zk.exists(f"{root}/from"), rig.zk.exists(f"{root}/to").numChildren), (None, 1102))
+
+
+def a_resumed_move_overwrites_only_its_own_copies(rig):
+    for marker, name, writes in (DELETION, "z/child", ["from"]), (b"value", "k999", ["from", "to"]):
+        _, said = disturbed(rig, COMMANDS["mv"].large, root := large(rig), marker, lambda it: it.send_signal(signal.SIGINT))
+        for side in writes:
+            rig.shell("put", "-p", f"{root}/{side}/{name}", side)
+        before = rig.zk.get(f"{root}/to/{name}")
+        has(run(rig, "mv -y --resume @/from @/to", root, code=5).err, f"/to/{name} differs from")
+        same(rig.zk.get(f"{root}/to/{name}"), before)
+    _, said = disturbed(rig, COMMANDS["mv"].large, root := large(rig), b"value", lambda it: it.send_signal(signal.SIGINT))
+    rig.zk.set(f"{root}/from/k0", b"late")
+    finish(rig, said)
+    same(rig.zk.get(f"{root}/to/k0")[0], b"late")
+
+
+def a_change_of_the_password_is_finished(rig):
+    run(rig, "acl -ry @/from auth::cdrwa", root := large(rig))
+    entry = f"digest:{make_digest_acl('owner', 'new').id.id}:cdrwa"
+    first_write = entry[7:-6].encode() + b"\0\0\0\1"
+    code, said = disturbed(rig, f"acl -ry @/from {entry}", root, first_write, lambda it: it.send_signal(signal.SIGINT))
+    same(code, 130)
+    finish(rig, said)
+    same({tuple(json.loads(line)["acl"]) for line in state(rig, f"{root}/from").splitlines()}, {(entry,)})
 
 
 def a_move_overwrites_no_unrelated_target(rig):
@@ -264,5 +288,6 @@ def an_interrupted_undo_is_finished(rig):
 
 CHECKS = [every_command_is_judged, no_value_gets_unexpected_readers, a_refusal_comes_before_the_first_change,
           an_interrupted_command_is_finished, an_acl_that_shuts_its_author_out_is_finished, a_move_keeps_the_writes_of_other_clients]
-OWN_CHECKS = [a_move_overwrites_no_unrelated_target, a_password_that_looks_like_a_hash_is_refused,
+OWN_CHECKS = [a_resumed_move_overwrites_only_its_own_copies, a_change_of_the_password_is_finished,
+              a_move_overwrites_no_unrelated_target, a_password_that_looks_like_a_hash_is_refused,
               a_quota_is_foreseen, a_hard_quota_needs_enforcement, an_interrupted_undo_is_finished]

@@ -59,15 +59,17 @@ pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
         let visits: Vec<Visit> = walk.by_ref().filter(|visit| !is_locked(visit)).collect::<Outcome<_>>()?;
         if let Some(first) = walk.denied.first() {
             // The root is changed last. And a znode that has the new ACL is hidden only if that ACL hides it.
+            // A digest entry with this user's name may have a new password.
             let reads = |it: &Acl| it.id.scheme == "auth" && it.perms & Perms::READ != 0;
+            let others = Vec::from_iter(args.entries.iter().filter(|it| it.id.scheme != "digest").cloned());
             if visits.is_empty()
-                || args.entries.iter().any(reads)
-                || with_rights(&client, |rights| (rights.may)(&args.entries, Perms::READ))?
+                || others.iter().any(reads)
+                || !others.is_empty() && with_rights(&client, |rights| (rights.may)(&others, Perms::READ))?
             {
                 return Err(CommandError::from(Error::Refused(ErrorCode::NoAuth)).about(first));
             }
             note(&format!(
-                "Left out: {} that you may not read, such as {first}.",
+                "Left out: {} that you may not read, such as {first}. Their ACLs could not be checked.",
                 plural(walk.denied.len(), "subtree")
             ));
         }

@@ -4,10 +4,12 @@
 //! difference deletes the source, and each deletion names the version that was compared. So whenever the move stops,
 //! the source has every znode that is not up to date in the target, and another run with `--resume` can finish it.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use ringkeeper_client::Client;
 use ringkeeper_history::undo::{Step, has_other_readers};
-use ringkeeper_wire::base::Stat;
+use ringkeeper_wire::base::{Stat, Zxid};
 
 use super::plan::{CopyNode, CopyStep, Plan, Subtree, plan};
 use super::{Location, confirm_sequences, is_path, overwrites, resolve_target, znodes};
@@ -137,14 +139,22 @@ impl Ends<'_> {
         }
         let mut steps = plan(target, source);
         let is_our_copy = |path: &str| copied.get(path).is_some_and(|it| it.bytes() == target[path].bytes());
-        // A value in the target is only known to be outdated if its source has changed since the move began, and no
-        // client has written the target after that.
-        let is_outdated = |old: &CopyNode, new: &CopyNode| {
-            new.stat.mzxid > if old.stat.version == 0 { target["/"].stat.czxid } else { old.stat.mzxid }
+        let mut births = BTreeMap::<Zxid, usize>::new();
+        target.values().for_each(|node| *births.entry(node.stat.czxid).or_default() += 1);
+        // A value in the target is outdated only if it is a copy, and its original has changed since it was read.
+        let is_outdated = |CopyNode { stat: copy, .. }: &CopyNode, CopyNode { stat: original, .. }: &CopyNode| {
+            // A move creates many znodes in one transaction, from values that it has read before it began.
+            let is_untouched = copy.version == 0 && births[&copy.czxid] > 1;
+            original.czxid < copy.czxid
+                && original.mzxid > if is_untouched { target["/"].stat.czxid } else { copy.mzxid }
         };
         let is_doubtful = |(path, step): &&(&str, CopyStep<'_>)| matches!(step, CopyStep::Set { old, new } if !is_outdated(old, new) && !is_our_copy(path));
         if let Some((path, _)) = steps.iter().find(is_doubtful) {
-            let why = format!("{} was written after {}, and differs", join(&self.to, path), join(&self.from, path));
+            let why = format!(
+                "{} differs from {}, and either may be the newer one",
+                join(&self.to, path),
+                join(&self.from, path)
+            );
             return Err(Kind::Conflict.because(why).hint("give both the value that you want to keep"));
         }
         // Its copy may be unwanted. It may also be the last one, if somebody else is moving or deleting the source.
