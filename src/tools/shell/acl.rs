@@ -58,14 +58,8 @@ pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
         let is_locked = |visit: &Outcome<Visit>| args.resume && visit.as_ref().is_err_and(|it| it.is(Kind::Denied));
         let visits: Vec<Visit> = walk.by_ref().filter(|visit| !is_locked(visit)).collect::<Outcome<_>>()?;
         if let Some(first) = walk.denied.first() {
-            // The root is changed last. And a znode that has the new ACL is hidden only if that ACL hides it.
-            // A digest entry with this user's name may have a new password.
-            let reads = |it: &Acl| it.id.scheme == "auth" && it.perms & Perms::READ != 0;
-            let others = Vec::from_iter(args.entries.iter().filter(|it| it.id.scheme != "digest").cloned());
-            if visits.is_empty()
-                || others.iter().any(reads)
-                || !others.is_empty() && with_rights(&client, |rights| (rights.may)(&others, Perms::READ))?
-            {
+            // The root is changed last, so an interrupted command has left it readable.
+            if visits.is_empty() || is_sure_to_read(&client, &args.entries)? {
                 return Err(CommandError::from(Error::Refused(ErrorCode::NoAuth)).about(first));
             }
             note(&format!(
@@ -86,6 +80,14 @@ pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
         return shell.out().table(&["path", "scheme", "id", "perms"], &rows);
     }
     change(shell, &client, &path, args, visits)
+}
+
+/// Whether this session could read a znode with the ACL. A digest entry with the user's name proves nothing, because it
+/// may have a new password.
+fn is_sure_to_read(client: &Client, acl: &[Acl]) -> Outcome<bool> {
+    let others = Vec::from_iter(acl.iter().filter(|it| it.id.scheme != "digest").cloned());
+    Ok(others.iter().any(|it| it.id.scheme == "auth" && it.perms & Perms::READ != 0)
+        || !others.is_empty() && with_rights(client, |rights| (rights.may)(&others, Perms::READ))?)
 }
 
 fn change(shell: &Shell, client: &Client, path: &str, args: &AclArgs, mut visits: Vec<Visit>) -> Outcome {

@@ -22,7 +22,7 @@ const STEPS_MAX: usize = 2500;
 const BYTES_MAX: usize = 500_000;
 
 /// The default `jute.maxbuffer` leaves room for such a value.
-const SAFE_VALUE_BYTES: usize = 1_000_000;
+pub(super) const SAFE_VALUE_BYTES: usize = 1_000_000;
 
 /// A version that a znode has only after two billion changes.
 const WRONG_VERSION: i32 = i32::MIN;

@@ -13,6 +13,7 @@ use super::context::Shell;
 use super::exposure::{self, Protection, Wanted};
 use super::failure::Kind;
 use super::output::{Cell, Format};
+use super::preflight::SAFE_VALUE_BYTES;
 use super::{acl, batch, copy, signals, text};
 use crate::error::{CommandError, Explain, Outcome};
 
@@ -191,7 +192,7 @@ fn other_acl(client: &Client, path: &str, wanted: &[Acl]) -> Outcome<Option<(Vec
 /// Adds the path to the error of a write. If a large value caused a lost connection, also adds a hint: a server closes
 /// the connection without a reason when a request exceeds `jute.maxbuffer`.
 fn with_write_context<T>(result: Result<T, Error>, path: &str, size: usize) -> Outcome<T> {
-    let is_too_long = size > 1_000_000 && matches!(result, Err(Error::ConnectionLoss));
+    let is_too_long = size > SAFE_VALUE_BYTES && matches!(result, Err(Error::ConnectionLoss));
     result.about(path).map_err(|failure| {
         if is_too_long { failure.hint("the value may exceed the server's jute.maxbuffer") } else { failure }
     })
@@ -240,8 +241,10 @@ pub(crate) struct Put {
 pub(super) fn put(shell: &Shell, args: &Put) -> Outcome {
     let data = args.content.read()?.ok_or_else(|| Kind::Usage.because("put needs a value, or --file"))?;
     let (path, client, wanted) = (shell.path(&args.path)?, shell.client()?, &args.access.acl);
-    // A user who may not read the path cannot check `--acl` against a present znode, but may create a new one.
-    let mut is_missing = client.stat(&path, false).found().map_or(!wanted.is_empty(), |stat| stat.is_none());
+    // A plain put just tries to overwrite, which saves a round trip. A user who may not read the path cannot check
+    // `--acl` against a present znode, but may create a new one.
+    let mut is_missing = (shell.flags.dry_run || !wanted.is_empty())
+        && client.stat(&path, false).found().map_or(!wanted.is_empty(), |stat| stat.is_none());
     // Another client may create or delete the znode between the requests.
     let version = loop {
         signals::check()?;

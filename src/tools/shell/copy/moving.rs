@@ -42,12 +42,6 @@ struct Ends<'a> {
     to: String,
 }
 
-/// The writes of one round.
-struct Round {
-    copying: Vec<Step>,
-    deletions: Vec<Step>,
-}
-
 pub(crate) fn mv(shell: &Shell, args: &Move) -> Outcome {
     if !is_path(&args.source) || !is_path(&args.target) {
         return Err(Kind::Usage.because("mv works only within one ensemble; use cp -r, then rm -r"));
@@ -84,9 +78,9 @@ pub(crate) fn mv(shell: &Shell, args: &Move) -> Outcome {
     let target = if present.is_some() { ends.read(to)? } else { Subtree::new() };
     let differences = ends.differences(&target, &source, &Subtree::new())?;
     let parents = exposure::missing_parents(&client, to, Some(Protection::Anything))?;
-    let Round { copying: mut steps, deletions } = ends.round(&differences, &source)?;
+    let mut steps = znodes::steps(&client, to, &differences)?;
     let copied = steps.len();
-    steps.extend(deletions);
+    steps.extend(ends.deletions(&source)?);
     if !shell.may_write(steps.iter().map(batch::describe))? {
         return Ok(());
     }
@@ -148,7 +142,10 @@ impl Ends<'_> {
             original.czxid < copy.czxid
                 && original.mzxid > if is_untouched { target["/"].stat.czxid } else { copy.mzxid }
         };
-        let is_doubtful = |(path, step): &&(&str, CopyStep<'_>)| matches!(step, CopyStep::Set { old, new } if !is_outdated(old, new) && !is_our_copy(path));
+        let is_doubtful = |(path, step): &&(&str, CopyStep<'_>)| match step {
+            CopyStep::Set { old, new } => !is_outdated(old, new) && !is_our_copy(path),
+            _ => false,
+        };
         if let Some((path, _)) = steps.iter().find(is_doubtful) {
             let why = format!(
                 "{} differs from {}, and either may be the newer one",
@@ -175,11 +172,8 @@ impl Ends<'_> {
         Ok(steps)
     }
 
-    fn round(&self, differences: &Plan<'_>, source: &Subtree) -> Outcome<Round> {
-        Ok(Round {
-            copying: znodes::steps(self.client, &self.to, differences)?,
-            deletions: znodes::steps(self.client, &self.from, &plan(source, &Subtree::new()))?,
-        })
+    fn deletions(&self, source: &Subtree) -> Outcome<Vec<Step>> {
+        znodes::steps(self.client, &self.from, &plan(source, &Subtree::new()))
     }
 
     /// The rounds after the first, which has copied `copied`.
@@ -189,17 +183,16 @@ impl Ends<'_> {
             let (source, target) = (self.read_source()?, self.read(&self.to)?);
             *is_source_whole &= copied.keys().all(|path| source.contains_key(path));
             let differences = self.differences(&target, &source, &copied)?;
-            let Round { mut copying, mut deletions } = self.round(&differences, &source)?;
             if let Some((path, _)) = differences.first() {
                 busy = join(&self.from, path);
-                znodes::write(self.client, &mut copying)?;
+                znodes::write(self.client, &mut znodes::steps(self.client, &self.to, &differences)?)?;
                 drop(differences);
                 copied = source;
                 continue;
             }
             // From here on, a znode that the source lacks may have been moved.
             (*is_source_whole, copied) = (false, Subtree::new());
-            match batch::apply(self.client, &mut deletions) {
+            match batch::apply(self.client, &mut self.deletions(&source)?) {
                 Err(failure) if [Kind::Conflict, Kind::Exists, Kind::NoNode].iter().any(|it| failure.is(*it)) => {}
                 outcome => return outcome,
             }
