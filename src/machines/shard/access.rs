@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ringkeeper_state::access::{AccessMode, AccessRules, Action, Enforcer, Port, Refusal, Requester};
 use ringkeeper_state::mail::metrics::{Extra, Metrics};
-use ringkeeper_wire::base::{ConnId, Id, Instant, Throttle};
+use ringkeeper_wire::base::{ConnId, Id, Instant, Now, Throttle};
 
 use super::clients::conn::Conn;
 use super::{Settings, Shard};
@@ -126,9 +126,9 @@ impl Access {
 
 impl Shard {
     /// Applies the present and the candidate rules to all later requests and events, also on open connections.
-    pub fn load_access_rules(&mut self, rules: [Option<Arc<AccessRules>>; 2], mode: AccessMode, now: Instant) {
+    pub fn load_access_rules(&mut self, rules: [Option<Arc<AccessRules>>; 2], mode: AccessMode, now: Now) {
         let (access, Settings { auth, enforced_schemes, .. }) = (&mut self.clients.access, &self.settings);
-        access.log_refusals(&mut self.counters.metrics, now);
+        access.log_refusals(&mut self.counters.metrics, now.mono);
         // An additional file begins with no records.
         if rules.iter().flatten().count() > access.enforcer.as_ref().map_or(0, |it| it.files().count()) {
             access.seen_starts.clear();
@@ -136,6 +136,8 @@ impl Shard {
         let exists = |path: &str| self.committed.tree.get(path).is_some();
         access.enforcer =
             Enforcer::new(rules, mode, access.enforcer.as_deref(), auth, enforced_schemes, &exists).map(Arc::new);
+        // A client may be refused before the next tick.
+        access.enforcer.iter().for_each(|it| it.on_tick(now.wall));
     }
 
     pub fn enforcer(&self) -> Option<Arc<Enforcer>> {

@@ -369,7 +369,7 @@ fn boot(
             let settings =
                 shard::Settings { passwords: passwords.clone(), pool: Some(pool.clone()), ..shard_settings(shard) };
             let mut shard = Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono);
-            shard.load_access_rules(access_files(config), config.access.mode, now.mono);
+            shard.load_access_rules(access_files(config), config.access.mode, now);
             shard
         })
         .collect();

@@ -135,7 +135,7 @@ impl Reloader {
         let settings = shard_settings(config, None, 0, self.shard_count);
         self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
         let (rules, mode) = (access_files(config), config.access.mode);
-        self.machines.shards(move |shard, now, _| shard.load_access_rules(rules, mode, now.mono)).await?;
+        self.machines.shards(move |shard, now, _| shard.load_access_rules(rules, mode, now)).await?;
         let settings = replica_settings(config, self.shard_count);
         self.machines.replica(move |replica, now, _| replica.apply_settings(settings, now)).await?;
         self.admission.apply_reload(config);

@@ -137,6 +137,6 @@ impl<M: Machine> Cluster<M> {
         let subtrees = rules.subtrees.iter().map(|(path, entries)| (path.to_string(), entries.clone())).collect();
         let file = (rules.mode != RuleMode::NoFile).then(|| Arc::new(AccessRules::new(None, subtrees)));
         let mode = if rules.mode == RuleMode::Report { AccessMode::Report } else { AccessMode::Enforce };
-        server.shards[shard].load_access_rules([file, None], mode, now.mono);
+        server.shards[shard].load_access_rules([file, None], mode, now);
     }
 }

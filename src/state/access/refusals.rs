@@ -250,7 +250,6 @@ impl Refusals {
     pub(super) fn on_tick(&mut self, now: WallMs) {
         if std::mem::replace(&mut self.now, now) == WallMs::default() {
             (self.table.since, self.table.rules_since) = (now, now);
-            self.table.rows.iter_mut().for_each(|row| (row.first, row.last) = (now, now));
         }
     }
 

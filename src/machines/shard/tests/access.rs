@@ -25,7 +25,7 @@ fn set_mode(rig: &mut Rig, mode: AccessMode) {
     rig.shard.load_access_rules(
         [Some(Arc::new(AccessRules::new(Some(users.into()), subtrees.into()))), None],
         mode,
-        rig.now.mono,
+        rig.now,
     );
 }
 
@@ -124,7 +124,7 @@ fn every_operation_is_refused_or_in_report_mode_only_recorded() {
         assert_eq!((strict.mail().len(), refusal_count(&strict)), (0, 1), "{code} {path}");
 
         let [(mut lenient, conn), (mut open, _)] = [(); 2].map(|()| rig(AccessMode::Report));
-        open.shard.load_access_rules([None, None], AccessMode::Enforce, open.now.mono);
+        open.shard.load_access_rules([None, None], AccessMode::Enforce, open.now);
         let [reported, plain] = [&mut lenient, &mut open].map(|rig| {
             rig.send(conn, &single(code, path));
             (rig.output(conn), rig.mail().len())
@@ -234,12 +234,21 @@ fn report_mode_records_a_plain_read_without_a_checked_login_and_a_hash_that_woul
     rig.commit(&create_with("/a", b"", &acl, false));
     let readable = vec![Acl { perms: Perms::READ, ..OPEN_ACL[0].clone() }];
     let rules = AccessRules::new(Some([].into()), [("/".to_owned(), readable)].into());
-    rig.shard.load_access_rules([Some(Arc::new(rules)), None], AccessMode::Report, rig.now.mono);
+    rig.shard.load_access_rules([Some(Arc::new(rules)), None], AccessMode::Report, rig.now);
     let conn = rig.connect();
     let requests = [auth("digest", "y:y"), get_data(1, "/", false), single(OpCode::GetAcl.code(), "/a")];
     assert_eq!(errors(&mut rig, conn, &requests.concat()), [0, 0, 0]);
     let rows = rig.shard.enforcer().unwrap().present.as_ref().unwrap().table().rows;
     assert_eq!(Vec::from_iter(rows.iter().map(|row| (row.permission, row.count))), [("login", 2), ("admin", 1)]);
+}
+
+#[test]
+fn a_refusal_before_the_first_tick_has_its_time() {
+    let (mut rig, conn) = rig(AccessMode::Enforce);
+    assert_eq!(errors(&mut rig, conn, &get_data(1, CLOSED, false)), [NO_AUTH]);
+    let recent = rig.shard.enforcer().unwrap().recent_refusals().unwrap();
+    assert!(rig.now.wall.0 >= 1000);
+    assert_eq!(recent.last_second(), Some(rig.now.wall.0 / 1000));
 }
 
 #[test]
@@ -252,7 +261,7 @@ fn on_the_way_to_its_subtree_a_client_gets_the_harmless_answers_and_nothing_else
     rig.shard.load_access_rules(
         [Some(Arc::new(AccessRules::new(None, subtrees.into()))), None],
         AccessMode::Enforce,
-        rig.now.mono,
+        rig.now,
     );
     let stranger = rig.connect();
     for (op, existing, missing) in [
@@ -281,7 +290,7 @@ fn a_candidate_changes_no_answer_and_records_each_request_once() {
             let (mut rig, conn) = rig(AccessMode::Enforce);
             let present =
                 rig.shard.enforcer().unwrap().present.as_ref().map(|it| it.rules.clone()).filter(|_| has_rules);
-            rig.shard.load_access_rules([present, candidate], AccessMode::Enforce, rig.now.mono);
+            rig.shard.load_access_rules([present, candidate], AccessMode::Enforce, rig.now);
             rig.send(conn, &[single(code, CLOSED), single(code, "/apps/own")].concat());
             let recorded = rig.shard.enforcer().and_then(|it| Some(it.candidate.as_ref()?.table().rows));
             (rig.output(conn), rig.mail().len(), recorded)
