@@ -91,9 +91,6 @@ impl Model {
         let Some(quota) = quota_of(path).filter(|_| self.quotas) else { return true };
         let Some(limits) = self.node(quota.limits) else { return true };
         let text = String::from_utf8_lossy(limits.data.as_deref().unwrap_or_default());
-        if text == MALFORMED || text.len() > limits::QUOTA_TEXT_BYTES_MAX {
-            return true;
-        }
         let hard = |key: &str| {
             let digits = text.split_once(key)?.1.split(';').next()?;
             digits.parse::<i64>().ok().filter(|limit| *limit >= 0)
@@ -104,12 +101,16 @@ impl Model {
     }
 }
 
-/// Keys that the server does not know. They are repeated to make a text that may exceed the maximum length. Such a text
-/// limits nothing.
-const UNKNOWN_KEYS: &str = "x=1;yy=;x=-7;";
+/// Keys that the server does not know. They are repeated to make a text that may exceed the maximum length.
+const UNKNOWN_KEYS: &str = "x=1;yy=2;x=-7;";
 
-/// A malformed text of limits. It limits nothing, but the usage is still counted.
 const MALFORMED: &str = "count=many";
+
+/// Whether the server must refuse to write this value.
+pub(super) fn is_malformed(path: &str, data: Option<&[u8]>) -> bool {
+    QUOTAS.iter().any(|quota| quota.limits == path)
+        && data.is_none_or(|text| text == MALFORMED.as_bytes() || text.len() > limits::QUOTA_TEXT_BYTES_MAX)
+}
 
 /// A random request that creates, changes or deletes a quota.
 pub(crate) fn ask(rng: &mut Rng) -> Op {

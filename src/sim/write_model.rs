@@ -161,7 +161,7 @@ fn single(model: &Model, op: &Op, ids: &[Id], extended: bool) -> Result<Txn<'sta
             require(node, ids, Perms::WRITE)?;
             let before = node.data.as_ref().map_or(0, |data| data.len());
             let after = data.as_ref().map_or(0, Vec::len);
-            within_quota(model, path, 0, after as i64 - before as i64)?;
+            within_quota(model, path, data.as_deref(), 0, after as i64 - before as i64)?;
             let version = version_after(node.version, *version)?;
             Ok(Txn::SetData { path: Cow::Owned(path.clone()), data: data.clone().map(Cow::Owned), version })
         }
@@ -230,7 +230,7 @@ fn create(
         // NoChildrenForEphemerals.
         return Err(-108);
     }
-    within_quota(model, &path, 1, data.map_or(0, <[u8]>::len) as i64)?;
+    within_quota(model, &path, data, 1, data.map_or(0, <[u8]>::len) as i64)?;
     let kind = match code {
         19 => CreateKind::Container,
         21 => CreateKind::Ttl { ttl_ms: ttl },
@@ -245,7 +245,10 @@ fn create(
     })
 }
 
-fn within_quota(model: &Model, path: &str, count_more: i64, bytes_more: i64) -> Result<(), i32> {
+fn within_quota(model: &Model, path: &str, data: Option<&[u8]>, count_more: i64, bytes_more: i64) -> Result<(), i32> {
+    if super::quotas::is_malformed(path, data) {
+        return Err(BAD_ARGUMENTS);
+    }
     if model.quota_allows(path, count_more, bytes_more) { Ok(()) } else { Err(QUOTA_EXCEEDED) }
 }
 

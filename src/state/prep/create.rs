@@ -9,9 +9,9 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::CreateRequest;
 use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
-use super::{Prep, missing, parent_of};
+use super::{Prep, missing, parent_of, well_formed};
 use crate::tree::acl::normalise;
-use crate::tree::{Node, TTL_MAX_MS, Tree, ZnodeKind, is_dead_limit_path};
+use crate::tree::{Node, TTL_MAX_MS, Tree, ZnodeKind};
 
 /// The meaning of the flags (ZK: CreateMode).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,9 +71,7 @@ impl Prep<'_> {
         } else {
             request.path.clone()
         };
-        if !path::is_valid(&path) || is_dead_limit_path(&path) {
-            // The second case is /zookeeper/quota/zookeeper_limits, a quota without a path. ZooKeeper fails when it
-            // applies that create (parity UB-04).
+        if !path::is_valid(&path) {
             return Err(ErrorCode::BadArguments);
         }
         if self.tree.get(&path).is_some() {
@@ -86,6 +84,7 @@ impl Prep<'_> {
         if matches!(parent.kind(), ZnodeKind::Ephemeral(_)) {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
+        well_formed(&path, request.data)?;
         self.within_quota(&path, 1, request.data.map_or(0, <[u8]>::len) as i64)?;
         let kind = match (request.op, request.ttl) {
             (OpCode::CreateContainer, _) => CreateKind::Container,

@@ -109,6 +109,7 @@ impl Prep<'_> {
         let node = self.valid_node(&path)?;
         self.require(&node, Perms::WRITE)?;
         let delta = data.map_or(0, <[u8]>::len) as i64 - node.data().map_or(0, <[u8]>::len) as i64;
+        well_formed(&path, data)?;
         if delta != 0 {
             self.within_quota(&path, 0, delta)?;
         }
@@ -170,6 +171,12 @@ impl Prep<'_> {
             Err(ErrorCode::QuotaExceeded)
         }
     }
+}
+
+/// Every value that a client writes passes here.
+#[inline(always)]
+fn well_formed(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
+    if crate::tree::is_malformed_quota(path, data) { Err(ErrorCode::BadArguments) } else { Ok(()) }
 }
 
 /// The error for a path that is not in the tree. The virtual znodes below `/keeper` are read-only.

@@ -62,7 +62,7 @@ pub use info::{AncestorAcls, ZnodeInfo};
 pub use listing::Listing;
 pub(crate) use loader::TreeLoader;
 pub use prefetch::PREFETCHED;
-pub(crate) use quota::is_dead_limit_path;
+pub(crate) use quota::is_malformed_quota;
 pub use quota::{Limits, QuotaView, Usage};
 pub use read_point::{Children, ReadPoint, Seen};
 pub use snapshot::{SnapshotNode, TreeImage};

@@ -2,8 +2,9 @@
 //! `/zookeeper/quota/PATH/zookeeper_limits`. The server updates the usage in the sibling `zookeeper_stats` at every
 //! change below PATH.
 //!
-//! Limits and usage are parsed from those znodes each time, so no cache can be stale after a rollback. Malformed text
-//! is ignored: it enforces no limit and is not updated (parity UB-05).
+//! Limits and usage are parsed from those znodes each time, so no cache can be stale after a rollback. A write of
+//! malformed text is refused (parity Q-17). Such text may be stored already, or come from a leader that runs an older
+//! Apache. It then enforces no limit and is not updated (parity UB-05).
 
 use std::ops::Bound;
 
@@ -46,10 +47,15 @@ pub struct QuotaView<'a> {
     pub usage: Option<Usage>,
 }
 
-/// Whether this is a limits znode directly below /zookeeper/quota. It would limit no path, so its creation must be
-/// refused (parity Q-16).
-pub(crate) fn is_dead_limit_path(path: &str) -> bool {
-    path == "/zookeeper/quota/zookeeper_limits"
+/// Whether writing `data` to `path` would make a quota znode that limits or counts nothing (parity ).
+/// ZK: PrepRequestProcessor.validateQuotaData.
+#[inline(always)]
+pub(crate) fn is_malformed_quota(path: &str, data: Option<&[u8]>) -> bool {
+    path.strip_prefix(PREFIX).is_some_and(|below| match below.rsplit_once('/') {
+        Some((_, LIMITS | USAGE)) => !data.is_some_and(StatsTrack::is_well_formed),
+        Some(_) => false,
+        None => [LIMITS, USAGE].contains(&below),
+    })
 }
 
 /// If `path` is a limits znode, returns the path that it limits.
@@ -92,6 +98,14 @@ impl<'a> StatsTrack<'a> {
             }
         }
         Some(track)
+    }
+
+    /// Stricter than [`StatsTrack::parse`], which also reads a pair that is empty, or lacks its key or value.
+    #[cold]
+    fn is_well_formed(data: &[u8]) -> bool {
+        let is_pair = |pair: &str| !pair.starts_with('=') && pair.trim_end_matches('=').contains('=');
+        let text = std::str::from_utf8(data).unwrap_or_default().trim_end_matches([',', ';']);
+        StatsTrack::parse(Some(data)).is_some() && text.split_terminator([',', ';']).all(is_pair)
     }
 
     fn limits(&self) -> Limits {
@@ -382,8 +396,27 @@ mod tests {
     }
 
     #[test]
+    fn only_pairs_of_a_key_and_a_number_may_be_written() {
+        let long = "x=1;".repeat(limits::QUOTA_TEXT_BYTES_MAX);
+        for leaf in [LIMITS, USAGE] {
+            let is_refused = |text: &str| is_malformed_quota(&format!("{PREFIX}a/b/{leaf}"), Some(text.as_bytes()));
+            for text in ["", ";", "count=-1,bytes=-1=;byteHardLimit=1000", "count=+5,", "other=1"] {
+                assert!(!is_refused(text), "{text}");
+            }
+            for text in ["bytes=1k", "count", "count=", "=5", "count=1,,bytes=1", "count=1\n", "count= 1", &long] {
+                assert!(is_refused(text), "{text}");
+            }
+            assert!(is_malformed_quota(&format!("{PREFIX}a/{leaf}"), None));
+            assert!(is_malformed_quota(&format!("{PREFIX}a/{leaf}"), Some(b"\xff=1")));
+            assert!(is_malformed_quota(&format!("{PREFIX}{leaf}"), Some(b"count=1")));
+            for other in [format!("/a/{leaf}"), format!("{PREFIX}a/my_{leaf}"), format!("{PREFIX}a/{leaf}/b")] {
+                assert!(!is_malformed_quota(&other, None), "{other}");
+            }
+        }
+    }
+
+    #[test]
     fn a_limits_node_must_limit_something() {
-        assert!(is_dead_limit_path("/zookeeper/quota/zookeeper_limits"));
         assert_eq!(limited_path("/zookeeper/quota/zookeeper_limits"), None);
         assert_eq!(limited_path("/zookeeper/quotax/zookeeper_limits"), None);
         assert_eq!(limited_path("/zookeeper/quota/a/b/zookeeper_limits"), Some("/a/b"));

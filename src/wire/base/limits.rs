@@ -204,8 +204,7 @@ pub const WATCHES_AT_ONCE: usize = 2048;
 /// yields. This takes about a millisecond with cold CPU caches.
 pub const ZNODES_AT_ONCE: usize = 4096;
 
-/// The longest quota text that is parsed. A longer text is ignored, like a malformed one. ZooKeeper writes at most 125
-/// bytes.
+/// The longest quota text that is parsed. A longer text counts as malformed. ZooKeeper writes at most 125 bytes.
 pub const QUOTA_TEXT_BYTES_MAX: usize = 512;
 
 /// Identities of the client of one forwarded request; those beyond are left out, which can only lessen its rights.
