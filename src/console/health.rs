@@ -482,7 +482,7 @@ fn znode_limits(user: &User, found: &LimitUsages) -> Vec<Finding> {
             Quantity::Value => format!("{path} has {} bytes, and jute.maxbuffer is {limit}", usage.amount),
             Quantity::Listing => format!("listing {path} takes {percent} % of jute.maxbuffer"),
             Quantity::Sequence if usage.amount >= i32::MAX as u64 => {
-                format!("{path} has no sequence numbers left, so sequential creates under it fail")
+                format!("{path} has no sequence numbers left, so it can have only one new sequential child at a time")
             }
             _ if usage.ratio >= 1.0 => format!("{path} has overflowed to negative numbers"),
             _ => format!("{path} is at {percent} % of 2^31"),

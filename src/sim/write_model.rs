@@ -214,11 +214,12 @@ fn create(
     let parent = found(model, parent_path)?;
     require(parent, ids, Perms::CREATE)?;
     let sequential = matches!(flags, 2 | 3 | 6);
-    // Invariant 12: a sequence number is higher than all earlier ones of its parent.
-    if sequential && (parent.cversion < 0 || parent.cversion == i32::MAX) {
+    // Invariant 12: a sequence number is higher than that of every living sibling.
+    let number = if parent.cversion < 0 { i32::MAX } else { parent.cversion };
+    if sequential && number == i32::MAX && parent.children.iter().any(|name| name.ends_with(&number.to_string())) {
         return Err(BAD_ARGUMENTS);
     }
-    let path = if sequential { format!("{path}{:010}", parent.cversion) } else { path.to_string() };
+    let path = if sequential { format!("{path}{number:010}") } else { path.to_string() };
     if !valid(&path) {
         return Err(BAD_ARGUMENTS);
     }

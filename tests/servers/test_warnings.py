@@ -106,7 +106,7 @@ def test_a_sequence_counter_never_wraps(ensemble: Start, ringkeeper: Run, tmp_pa
             return wire.CREATE, wire.create(f"{parent}/n-", flags=wire.SEQUENTIAL)
 
         with suppress(Refused):
-            client.multi(sequential("/multi"), sequential("/multi"))
+            client.multi(sequential("/multi"), sequential("/multi"), (wire.CREATE, wire.create("/multi/m-", flags=wire.SEQUENTIAL)))
         assert client.children("/multi") == []
         assert client.create("/multi/n-", flags=wire.SEQUENTIAL)[0] == "/multi/n-2147483646"
         assert client.create("/half/n-", flags=wire.SEQUENTIAL)[0] == "/half/n-1073741824"
@@ -114,13 +114,19 @@ def test_a_sequence_counter_never_wraps(ensemble: Start, ringkeeper: Run, tmp_pa
             for _ in range(5):
                 client.create(f"{parent}/other")
                 client.delete(f"{parent}/other")
-                with pytest.raises(Refused, match="error -8"):
-                    client.create(f"{parent}/n-", flags=wire.SEQUENTIAL)
+                assert client.create(f"{parent}/n-", flags=wire.SEQUENTIAL)[0] == f"{parent}/n-2147483647"
+                for prefix in "n-", "another-", "":
+                    with pytest.raises(Refused, match="error -8"):
+                        client.create(f"{parent}/{prefix}", flags=wire.SEQUENTIAL)
+                client.delete(f"{parent}/n-2147483647")
+        client.create("/wrapped/n--2147483648")
+        with pytest.raises(Refused, match="error -8"):
+            client.create("/wrapped/n-", flags=wire.SEQUENTIAL)
         client.delete("/plain")
         client.create("/plain")
         assert client.create("/plain/n-", flags=wire.SEQUENTIAL)[0] == "/plain/n-0000000000"
     lines = [line for line in leader.log.read_text().splitlines() if "RK4040" in line]
-    assert "/lock" in lines[0] and "delete the parent" in lines[0] and len(lines) < 20
+    assert "/lock" in lines[0] and "a new parent" in lines[0] and len(lines) < 20
 
 
 def test_imported_counters_warn_until_their_znodes_are_recreated(ensemble: Start, ringkeeper: Run, tmp_path: Path) -> None:

@@ -60,14 +60,10 @@ impl Prep<'_> {
         let parent = self.tree.get_parent(parent_path).ok_or_else(|| missing(&request.path))?;
         self.require(&parent, Perms::CREATE)?;
 
-        // The number of children ever created under this parent, which is the next sequence number.
-        let creation_count = parent.stored_cversion();
         let path = if mode.sequential {
-            if is_exhausted(creation_count) {
-                return Err(ErrorCode::BadArguments);
-            }
+            let number = next_number(self.tree, &parent).ok_or(ErrorCode::BadArguments)?;
             // Ten digits, as Java's `%010d` (parity ZN-24).
-            Cow::Owned(format!("{}{creation_count:010}", request.path))
+            Cow::Owned(format!("{}{number:010}", request.path))
         } else {
             request.path.clone()
         };
@@ -96,20 +92,32 @@ impl Prep<'_> {
             path,
             data: request.data.map(Cow::Borrowed),
             acl,
-            parent_cversion: count_after_create(creation_count),
+            parent_cversion: count_after_create(parent.stored_cversion()),
         })
     }
 }
 
-/// Whether a parent with this count of creations has no sequence number left. A later number would be negative, and a
-/// lock would take its znode for the first in line. `i32::MAX` is not used either, because Apache gives it repeatedly.
-fn is_exhausted(creation_count: i32) -> bool {
-    !(0..i32::MAX).contains(&creation_count)
+/// The next sequence number, which is the count of children ever created under the parent (invariant 12).
+///
+/// A lock would take a negative number for the first in line, so the numbers end at `i32::MAX`. BookKeeper waits for
+/// that number, and then moves to another parent. Each of its clients must see it, so it is given repeatedly.
+#[inline]
+fn next_number(tree: &Tree, parent: &Node<'_>) -> Option<i32> {
+    match parent.stored_cversion() {
+        count @ 0..i32::MAX => Some(count),
+        _ => (!is_last_number_taken(tree, parent)).then_some(i32::MAX),
+    }
 }
 
-/// Creates without a sequence number still work under an exhausted parent. The count continues through the negative
-/// numbers, because a parent's pzxid advances only with its count. It stops before -1, which in a transaction means
-/// "add one", so it never returns to the numbers that were used.
+/// Two contenders with one number could both hold a lock. The same goes for the number after it, which Apache may have
+/// given: a client that takes the minus sign for a separator sorts it behind `i32::MAX`.
+#[cold]
+fn is_last_number_taken(tree: &Tree, parent: &Node<'_>) -> bool {
+    tree.children(parent).any(|name| name.ends_with("2147483647") || name.ends_with("-2147483648"))
+}
+
+/// The count continues through the negative numbers, because a parent's pzxid advances only with its count. It stops
+/// before -1, which in a transaction means "add one", so it never returns to the numbers that were used.
 fn count_after_create(creation_count: i32) -> i32 {
     match creation_count {
         -2 | -1 => -2,
@@ -120,7 +128,7 @@ fn count_after_create(creation_count: i32) -> i32 {
 /// The parent of a sequential create, if it has no sequence number left.
 pub fn exhausted_parent<'t>(tree: &'t Tree, request: &CreateRequest<'_>) -> Option<Node<'t>> {
     let parent = tree.get_parent(parent_of(&request.path).ok()?)?;
-    (is_sequential(request.flags) && is_exhausted(parent.stored_cversion())).then_some(parent)
+    (is_sequential(request.flags) && next_number(tree, &parent).is_none()).then_some(parent)
 }
 
 #[cfg(test)]
@@ -128,11 +136,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exhausted_counter_stays_exhausted() {
-        assert!(!is_exhausted(0) && !is_exhausted(i32::MAX - 1));
+    fn a_count_never_returns_to_the_numbers_that_were_used() {
         for count in [i32::MAX, i32::MIN, -3, -2, -1] {
-            let next = count_after_create(count);
-            assert!(is_exhausted(count) && is_exhausted(next) && next != -1, "{count}");
+            assert!(count_after_create(count) < -1, "{count}");
         }
     }
 

@@ -48,8 +48,8 @@ impl Core {
                         code = "RK4040",
                         parent = parent.path(),
                         left_out,
-                        "a sequential create is refused, because the parent's sequence counter has reached its end; \
-                         stop the parent's clients, then delete the parent and create it again, or use a new parent"
+                        "a sequential create is refused, because the parent's sequence counter has reached its end, and \
+                         a child has the last number; move the parent's clients to a new parent"
                     );
                 }
             }
