@@ -27,6 +27,8 @@ LIB = Path(__file__).resolve().parent
 REPOSITORY = LIB.parent.parent
 CACHE = Path(os.environ.get("RINGKEEPER_CACHE") or Path.home() / ".cache" / "ringkeeper").absolute()
 TARGETS = ("apache39", "apache38", "ringkeeper")
+# The jars of a newer Apache, which then runs in the place of 3.9.
+OTHER_APACHE = os.environ.get("RINGKEEPER_APACHE_CLASSPATH")
 DEBIAN_JARS = ("zookeeper", "zookeeper-jute", "slf4j-simple", "jline2", "commons-cli", "netty-codec")
 # What a reference server tells in its log, for the reports of failed runs; its clients stay quiet (java/).
 REFERENCE_LOG = ("-Dreference.log=info", "-Dorg.slf4j.simpleLogger.defaultLogLevel=info")
@@ -51,6 +53,8 @@ def install(*parts):
 
 def classpath(target):
     """The Java class path of a reference version, the server as well as its zkCli and Curator."""
+    if target == "apache39" and OTHER_APACHE:
+        return f"{LIB / 'java'}:{OTHER_APACHE}"
     if target == "apache39":
         return ":".join([str(LIB / "java"), *sorted(str(jar) for jar in (CACHE / "apache39").glob("*.jar"))])
     return ":".join([str(LIB / "java"), *(f"/usr/share/java/{name}.jar" for name in DEBIAN_JARS)])
