@@ -126,8 +126,33 @@ fn best(wanted: impl Fn(&Key) -> bool) -> Option<&'static Key> {
     KEYS.iter().filter(|key| wanted(key)).max_by_key(|key| (native(key), !key.name.ends_with('*'), key.name.len()))
 }
 
-/// The closest name to a misspelt one, if any is close.
+/// Apache's guide describes these keys under a heading that is no key, neither there nor here.
+const HEADINGS: [(&str, &str); 18] = [
+    ("advancedFlowControlEnabled", "netty.advancedFlowControl.enabled"),
+    ("connectionDecreaseRatio", "connection_throttle_decrease_ratio"),
+    ("connectionDropDecrease", "connection_throttle_drop_decrease"),
+    ("connectionDropIncrease", "connection_throttle_drop_increase"),
+    ("connectionFreezeTime", "connection_throttle_freeze_time"),
+    ("connectionMaxTokens", "connection_throttle_tokens"),
+    ("connectionTokenFillCount", "connection_throttle_fill_count"),
+    ("connectionTokenFillTime", "connection_throttle_fill_time"),
+    ("maxConcurrentDiffSyncs", "leader.maxConcurrentDiffSyncs"),
+    ("maxConcurrentSnapSyncs", "leader.maxConcurrentSnapSyncs"),
+    ("maxTimeToWaitForEpoch", "leader.maxTimeToWaitForEpoch"),
+    ("outstandingHandshake.limit", "netty.server.outstandingHandshake.limit"),
+    ("requestStaleConnectionCheck", "request_stale_connection_check"),
+    ("requestStaleLatencyCheck", "request_stale_latency_check"),
+    ("requestThrottleDropStale", "request_throttle_drop_stale"),
+    ("requestThrottleLimit", "request_throttle_max_requests"),
+    ("requestThrottleStallTime", "request_throttle_stall_time"),
+    ("throttledOpWaitTime", "throttled_op_wait_time"),
+];
+
+/// The key that an unknown name probably means.
 pub fn suggestion(name: &str) -> Option<&'static str> {
+    if let Some((_, key)) = HEADINGS.iter().find(|(heading, _)| *heading == name) {
+        return Some(key);
+    }
     let lower = name.to_lowercase();
     let near = |key: &&Key| (strsim::levenshtein(&lower, &key.name.to_lowercase()), key.name);
     KEYS.iter()
@@ -354,6 +379,8 @@ pub static KEYS: &[Key] = &[
     key("throttled_op_wait_time", Property, "0", Honoured(Number(I32_MIN, I32, |d, v| d.config.client.request_throttle.throttled_op_wait_time_ms = v.max(0) as u32)), "a request that has waited longer than this many ms fails with ThrottledOp; 0 = off"),
     key("largeRequestThreshold", Property, "-1", Honoured(Number(I32_MIN, I32, |d, v| d.config.client.large_request_threshold_bytes = (v > 0).then_some(v as u32))), "size in bytes above which a request counts towards largeRequestMaxBytes; -1 = off"),
     key("largeRequestMaxBytes", Property, "104857600", Honoured(Number(1, I32, |d, v| d.config.client.large_request_max_bytes = v as u32)), "maximum total bytes of large requests in flight"),
+    key("multiRead.maxOps", Property, "0", Honoured(Number(I32_MIN, I32, |d, v| d.config.client.allowance.multi_read_ops = v.max(0) as usize)), "maximum reads in one multiRead; 0 = unlimited"),
+    key("multiRead.maxResponseBytes", Property, "0", Honoured(Number(i64::MIN, I64, |d, v| d.config.client.allowance.multi_read_bytes = v.max(0) as usize)), "maximum bytes of values and child names in the reply to one multiRead; 0 = unlimited"),
     key("connection_throttle_tokens", Property, "0", Honoured(Number(0, I32, |d, v| d.config.client.connection_throttle.tokens = v as u32)), "size of the token bucket that limits the rate of new connections; 0 = off"),
     key("connection_throttle_fill_time", Property, "1", Honoured(Number(1, I32, |d, v| d.config.client.connection_throttle.fill_time_ms = v as u32)), "interval in ms between refills of the token bucket"),
     key("connection_throttle_fill_count", Property, "1", Honoured(Number(0, I32, |d, v| d.config.client.connection_throttle.fill_count = v as u32)), "tokens added at each refill"),
@@ -526,7 +553,14 @@ pub static KEYS: &[Key] = &[
 
 #[cfg(test)]
 mod tests {
-    use super::suggestion;
+    use super::*;
+
+    #[test]
+    fn a_heading_of_the_guide_leads_to_a_key() {
+        for (heading, _) in HEADINGS {
+            assert!(in_file(heading).is_none() && suggestion(heading).and_then(in_file).is_some(), "{heading}");
+        }
+    }
 
     #[test]
     fn a_suggestion_is_at_most_two_edits_away() {

@@ -32,6 +32,8 @@ pub const LIVE_KEYS: &[&str] = &[
     "maxCnxns",
     "maxSessionTimeout",
     "minSessionTimeout",
+    "multiRead.maxOps",
+    "multiRead.maxResponseBytes",
     "request_throttle_max_requests",
     "ringkeeper.accessCandidateFile",
     "ringkeeper.accessFile",

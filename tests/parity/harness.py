@@ -20,7 +20,7 @@ WORDS = "4lw.commands.whitelist=*\n"
 SUPER = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n"
 SASL = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n"
 LOGIN = (f"-Djava.security.auth.login.config={Path(__file__).resolve().parent.parent}/logins/server.conf",
-         "-Dzookeeper.superUser.a=root", "-Dzookeeper.letAnySaslUserDoX=anybody")
+         "-Dzookeeper.superUser.a=root", "-Dzookeeper.letAnySaslUserDoX=anybody", "-Dzookeeper.fips-mode=false")
 ENSEMBLE = "authProvider.1=org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider\nensembleAuthName=one, two\n"
 QUICK_TICKS = BASE.replace("tickTime=2000", "tickTime=200") + "maxSessionTimeout=60000\n"
 # The life of a session, a TTL node or an unused container that a case sees end. The case must do its first steps within that time.

@@ -123,7 +123,7 @@ family! {
 Limit {
     Turn = "limit_turn": "times that a client used up its share of a shard's time and had to yield",
     Multi = "limit_multi": "multi requests rejected for too many operations",
-    MultiRead = "limit_multi_read": "multiRead requests whose reply exceeded the size limit",
+    MultiRead = "limit_multi_read": "multiRead requests that exceeded a limit",
     ClientMemory = "limit_client_memory": "client connections reset to stay within the client memory limit",
     Watches = "limit_watches": "watches rejected by the watch limit",
     Identities = "limit_identities": "auth identities rejected by the limit per connection",

@@ -104,7 +104,7 @@ impl Prep<'_> {
 #[inline]
 fn next_number(tree: &Tree, parent: &Node<'_>) -> Option<i32> {
     match parent.stored_cversion() {
-        count @ 0..i32::MAX => Some(count),
+        count if (0..i32::MAX).contains(&count) => Some(count),
         _ => (!is_last_number_taken(tree, parent)).then_some(i32::MAX),
     }
 }

@@ -13,6 +13,10 @@ pub struct Allowance {
     pub client_watches: usize,
     /// `ringkeeper.maxClientIdentities` of one connection, its address included.
     pub identities: usize,
+    /// `multiRead.maxOps`: the reads in one multiRead; 0 = unlimited.
+    pub multi_read_ops: usize,
+    /// `multiRead.maxResponseBytes`: the values and names in the reply to one multiRead; 0 = unlimited.
+    pub multi_read_bytes: usize,
 }
 
 impl Default for Allowance {
@@ -22,6 +26,8 @@ impl Default for Allowance {
             watches: 0,
             client_watches: 0,
             identities: limits::IDENTITIES_MAX,
+            multi_read_ops: 0,
+            multi_read_bytes: 0,
         }
     }
 }

@@ -154,16 +154,23 @@ def deepest(s):
     a.get(outer + "/in/zookeeper_stats")
 
 
-@case("a quota on the root is never effective", "Q-08 UB-04", "quota")
+@case("a quota on the root", "Q-08 Q-17 UB-04", "quota")
 def root(s):
     a = s.connect("a")
     a.create("/zookeeper/quota/zookeeper_stats", b"count=0,bytes=0")
-    a.create("~/x")
-    a.get("/zookeeper/quota/zookeeper_stats")
     a.delete("/zookeeper/quota/zookeeper_stats")
 
 
-@case("a quota whose text is nonsense", "UB-05", "quota")
+@case("malformed limits replace good ones", "Q-17", "quota")
+def malformed(s):
+    a = s.connect("a")
+    base = quota(a, b"count=9")
+    for text in (b"", b";", b"count=+5,", b"count==5", b"count=1=x", b"bytes=1k", b"count", b"count=", b"=5", b",count=1", b"count=1\n", None):
+        a.set(base + "/zookeeper_limits", text)
+    remove(a, base)
+
+
+@case("a quota whose text is nonsense", "Q-17 UB-05", "quota")
 def nonsense(s):
     a = s.connect("a")
     quota(a, b"this is no quota")

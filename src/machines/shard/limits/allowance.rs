@@ -62,7 +62,7 @@ impl AllowanceShare {
 
     /// Applies new limits. `used_bytes` is the memory of this shard's clients.
     pub(crate) fn retune(&mut self, settings: &Settings, used_bytes: usize) {
-        let Allowance { memory_bytes, watches, client_watches, identities } = settings.allowance;
+        let Allowance { memory_bytes, watches, client_watches, identities, .. } = settings.allowance;
         let share = memory_bytes.div_ceil(usize::from(settings.shard_count.max(1)));
         (self.memory_bytes, self.free_share_bytes, self.server_limit_bytes) = (share, share, share);
         self.watches = (watches > 0).then(|| ServerLimit::new(watches, settings.shard_count));

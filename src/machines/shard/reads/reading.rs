@@ -13,8 +13,9 @@ use ringkeeper_state::listings::{Claim, Listed, Listings, Slice};
 use ringkeeper_state::mail::metrics::Metrics;
 use ringkeeper_state::tree::{Children, PREFETCHED, ReadPoint, Seen, Znode};
 use ringkeeper_state::watch::{Mode, WatchTable};
-use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, SessionId, Stat, path};
+use ringkeeper_wire::base::{Allowance, ConnId, ErrorCode, Instant, SessionId, Stat, path};
 use ringkeeper_wire::codec::extension::{Details, Extension, Filter, List, ListForm, Read, UNKNOWN_OPTIONS};
+use ringkeeper_wire::codec::jute::STAT_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Malformed, Reader, reply};
 
@@ -31,6 +32,8 @@ use crate::shard::limits::budget::{self, Cost, ENTRY_COST, SORT_COST, WATCH_COST
 const CHILD_BYTES_MIN: usize = 16;
 
 /// The state of a request between two slices.
+const MULTI_HEADER_BYTES: usize = 9;
+
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     stage: Stage,
@@ -42,6 +45,10 @@ pub(crate) struct Progress {
     has_keepers_ops: bool,
     /// Whether an operation of the multiRead has failed.
     has_failure: bool,
+    /// The operations of a multiRead that the first pass has seen.
+    op_count: usize,
+    /// The bytes of a multiRead's reply that are neither values nor names.
+    framing_bytes: usize,
     /// The number of children counted or visited in this stage.
     child_count: usize,
     /// The unfinished list of the current operation. It is completed before the next operation starts.
@@ -107,6 +114,18 @@ struct Subtree {
 impl Progress {
     pub(crate) fn new(stage: Stage) -> Progress {
         Progress { stage, ..Progress::default() }
+    }
+
+    /// The setting whose limit a multiRead has exceeded so far, if any (parity MU-21).
+    pub(crate) fn exceeded_setting(&self, limits: &Allowance) -> Option<&'static str> {
+        let bytes =
+            if self.stage == Stage::Answering { self.reply_bytes().saturating_sub(self.framing_bytes) } else { 0 };
+        [
+            ("multiRead.maxOps", self.op_count, limits.multi_read_ops),
+            ("multiRead.maxResponseBytes", bytes, limits.multi_read_bytes),
+        ]
+        .into_iter()
+        .find_map(|(setting, used, limit)| (limit != 0 && used > limit).then_some(setting))
     }
 
     /// Writes the success header of the current operation, and returns the buffer for its result.
@@ -177,10 +196,13 @@ impl<'a> ReplyBuilder<'a> {
                     }
                     let Some((code, read)) = self.next_op(record)? else {
                         reply::multi_end(&mut self.progress.reply.writer());
+                        self.progress.framing_bytes += MULTI_HEADER_BYTES;
                         return Ok(true);
                     };
                     Extension::from_i32(code).into_iter().for_each(|extension| self.metrics.count_extra(extension));
                     self.progress.code = Some(code);
+                    // A result starts with the length of its value or list, or with an error code.
+                    self.progress.framing_bytes += MULTI_HEADER_BYTES + size_of::<i32>();
                     self.begin(&read)
                 }
             };
@@ -218,6 +240,7 @@ impl<'a> ReplyBuilder<'a> {
             (self.progress.stage, self.progress.next_op_offset, self.progress.child_count) = (Stage::Answering, 0, 0);
             return;
         };
+        self.progress.op_count += 1;
         self.progress.has_keepers_ops |= !matches!(OpCode::from_i32(code), Some(OpCode::GetData | OpCode::GetChildren));
         if let Read::List(list) = read
             && self.view.would_allow(Action::Read, &list.path)
@@ -326,6 +349,7 @@ impl<'a> ReplyBuilder<'a> {
         let (seen, result) = (seen?, self.progress.begin_result());
         let copied = if with_data { result.value(seen.znode) } else { 0 };
         result.writer().stat(&seen.stat);
+        self.progress.framing_bytes += STAT_BYTES;
         self.cost += budget::cost_of_bytes(copied);
         Ok(())
     }

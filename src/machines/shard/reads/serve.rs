@@ -11,6 +11,7 @@ use ringkeeper_state::tree::{AclId, Node, Seen, Tree, acl};
 use ringkeeper_state::watch::Mode;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Instant, Now, Perms, Xid, Zxid, path};
 use ringkeeper_wire::codec::extension::Extension;
+use ringkeeper_wire::codec::jute::STAT_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::{Request, RequestHeader};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
@@ -26,9 +27,6 @@ use crate::shard::limits::budget::{self, Cost, ENTRY_COST};
 use crate::shard::limits::slices::{ListReply, LongRequest, PartialReply};
 use crate::shard::writes::rejection::Rejection;
 use crate::shard::{Effects, schedule_send};
-
-/// A `Stat` on the wire, as read_per_namespace counts it (parity ME-61).
-const STAT_BYTES: usize = 68;
 
 /// The request that a reply is for.
 #[derive(Clone, Copy, Debug)]

@@ -227,6 +227,9 @@ impl ReadHandler<'_> {
         // check.
         let outcome = match is_complete {
             Err(error) => Err(error),
+            _ if let Some(setting) = read.progress.exceeded_setting(&settings.allowance) => {
+                Err(self.on_setting_exceeded(conn, setting, now))
+            }
             Ok(true) if bytes <= PIECE_BYTES => Ok(()),
             _ if bytes + overhead_bytes > self.read_bytes_max() => {
                 Err(self.on_read_refused(conn, bytes + overhead_bytes, now))
@@ -320,6 +323,20 @@ impl ReadHandler<'_> {
             );
         }
         true
+    }
+
+    #[cold]
+    fn on_setting_exceeded(&mut self, conn: ConnId, setting: &str, now: Now) -> ErrorCode {
+        self.counters.metrics.meet(Limit::MultiRead);
+        if let Some(c) = self.clients.conns.get(conn)
+            && let Some(left_out) = self.clients.fault_log.allow(now.mono)
+        {
+            tracing::warn!(
+                code = "RK4008", peer = %c.peer, session = %c.session, left_out,
+                "refused a multiRead that exceeds {setting}"
+            );
+        }
+        ErrorCode::BadArguments
     }
 
     /// Logs the refusal of a read that needs at least `bytes`. Returns the error for the client.

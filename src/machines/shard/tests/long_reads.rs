@@ -126,6 +126,27 @@ fn many_paths_and_long_replies_are_served_in_short_turns_with_the_memory_of_othe
 }
 
 #[test]
+fn the_limits_of_a_multi_read_count_reads_values_and_names() {
+    let mixed = multi_read([(4, "/a", &[0][..]), (8, "/a", &[0]), (4, "/missing", &[0]), (4, "/a", &[0])]);
+    let bytes = 1000 + (4 + "child".len()) + 1000;
+    let refused = ErrorCode::BadArguments.code();
+    for entries_at_once in [1, 1000] {
+        for (ops, bytes, due) in [(0, 0, 0), (4, bytes, 0), (3, 0, refused), (0, bytes - 1, refused)] {
+            let mut rig = Rig::with(|it| {
+                (it.allowance.multi_read_ops, it.allowance.multi_read_bytes) = (ops, bytes);
+                it.entries_at_once = entries_at_once;
+            });
+            rig.commit(&create("/a", &[b'x'; 1000]));
+            rig.commit(&create("/a/child", &[b'x'; 5000]));
+            let conn = rig.connect();
+            rig.send(conn, &[mixed.clone(), get_data(2, "/a/child", false)].concat());
+            (0..20).for_each(|_| rig.end_turn());
+            assert_eq!(heads(&read_all(&mut rig, conn)), [(1, due), (2, 0)], "{ops} {bytes}");
+        }
+    }
+}
+
+#[test]
 fn what_does_not_fit_is_refused_and_the_connection_stays() {
     let mut rig = Rig::with(|it| it.allowance.memory_bytes = 20 << 20);
     rig.commit(&create("/big", &vec![b'x'; 1_000_000]));
