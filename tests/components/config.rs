@@ -457,6 +457,13 @@ fn a_flag_of_a_known_setting_that_has_no_effect_is_warned_of() {
 }
 
 #[test]
+fn every_key_of_apaches_guide_is_known_or_leads_to_a_known_one() {
+    use ringkeeper_config::keys::{in_file, suggestion};
+    let names = include_str!("guide_keys.txt").lines().skip(1).flat_map(str::split_whitespace);
+    assert_eq!(Vec::from_iter(names.filter(|name| in_file(name).is_none() && suggestion(name).is_none())), [""; 0]);
+}
+
+#[test]
 fn what_guides_and_keeper_have_leads_to_the_right_setting() {
     assert!(warnings(&good("requireClientAuthScheme=sasl"))[0].contains("set sessionRequireClientSASLAuth=true"));
     let keepers = World::default().with("/c/zoo.cfg", "<clickhouse>\n<keeper_server/>\n</clickhouse>\n").load();
