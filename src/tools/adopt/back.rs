@@ -113,6 +113,9 @@ fn check_before_stop(host: &Host) -> Outcome {
         host.check_directories(&config)?;
     }
     check_export(&data_dirs(host), export_options(host))?;
+    for risk in host.apache.version().iter().flat_map(|it| it.risks_of_going_back(&host.apache.config)) {
+        errln!("{risk}");
+    }
     match host.record.unit.as_ref().filter(|it| it.ran_apache && !units::is_loaded(&it.name)) {
         Some(unit) => {
             Err(format!("Apache's unit {} is missing or masked: reinstall or unmask it first", unit.name).into())

@@ -14,14 +14,16 @@ use ringkeeper_config::{
 use super::client_port::ClientPort;
 use super::flags::{Flags, absolute_file};
 use super::process::{Launch, Process};
-use super::version::{HOST_VERIFICATION_KEY, Version};
+use super::version::{HOST_VERIFICATION_KEY, KeptDefault, Version};
 use super::{AdoptArgs, absolute, at, quoted};
 
 const SCRIPTS: [&str; 2] = ["java.env", "zookeeper-env.sh"];
 
 pub(super) struct Installation {
     pub zoo_cfg: PathBuf,
+    /// Includes `kept_defaults`.
     pub config: Config,
+    pub kept_defaults: Vec<KeptDefault>,
     /// `None` unless Apache is running.
     pub process: Option<Process>,
     /// How Apache was started. If Apache is not running, this is what an earlier step recorded.
@@ -81,7 +83,7 @@ impl Installation {
         let flags = launch.as_ref().map(Flags::of).unwrap_or_default();
         let zoo_cfg = launch.as_ref().map_or(zoo_cfg, |it| &it.zoo_cfg).to_owned();
         let mut request = Request::file(&zoo_cfg);
-        let config = if let Some(launch) = &launch {
+        if let Some(launch) = &launch {
             // If the directory no longer exists, Apache cannot depend on a file in it.
             let _ = std::env::set_current_dir(&launch.directory);
             // Two kinds of flags are passed separately: values with spaces, which SERVER_JVMFLAGS cannot hold, and
@@ -91,18 +93,27 @@ impl Installation {
             request.overrides.extend(
                 flags.definitions.clone().into_iter().filter(|it| is_flag_only_in_apache(&it.0)).map(of_apache),
             );
-            assemble(&request, &WithFlags(&flags))
-        } else {
-            Config::inspect(&request)
+        }
+        let has_flags = launch.is_some();
+        let load = |request: &Request| {
+            let config = if has_flags { assemble(request, &WithFlags(&flags)) } else { Config::inspect(request) };
+            config.map_err(|error| CommandError::from(error).with_exit_code(1))
         };
-        let config = config.map_err(|error| CommandError::from(error).with_exit_code(1))?;
+        let mut config = load(&request)?;
         if let Some((process, launch)) = process.zip(launch.as_mut()) {
             launch.version =
                 process.jar_version().or_else(|| ClientPort::new(&config, "").ok()?.version()).or(last_version);
         }
+        let version = launch.as_ref().and_then(|it| it.version);
+        let kept_defaults = version.map(|it| it.kept_defaults(&config)).unwrap_or_default();
+        if !kept_defaults.is_empty() {
+            let place = Place::CommandLine("of Apache's defaults".into());
+            request.overrides.extend(kept_defaults.iter().map(|it| Setting::new(it.key, it.value, place.clone())));
+            config = load(&request)?;
+        }
         let data_dir = absolute(&config.journal.data_dir);
         let log_dir = absolute(&config.journal.data_log_dir);
-        Ok(Installation { zoo_cfg, config, process, launch, flags, data_dir, log_dir })
+        Ok(Installation { zoo_cfg, config, kept_defaults, process, launch, flags, data_dir, log_dir })
     }
 
     pub(super) fn has_three_or_more_voters(&self) -> bool {
@@ -115,7 +126,7 @@ impl Installation {
 
     /// Whether the new zoo.cfg must turn on host name verification between members, which this Apache does by default.
     pub(super) fn needs_host_verification(&self) -> bool {
-        self.version().is_some_and(|it| it.needs_host_verification(&self.config))
+        self.kept_defaults.iter().any(|it| it.key == HOST_VERIFICATION_KEY)
     }
 
     /// The directories of Apache's snapshots and of its transaction logs. They may be the same.
@@ -146,7 +157,7 @@ impl Installation {
                 .settings_with_spaces()
                 .filter(|(key, _)| is_overridden(key) || value_in(&original, key).is_none()),
         );
-        settings.extend(self.needs_host_verification().then(|| (HOST_VERIFICATION_KEY.into(), "true".into())));
+        settings.extend(self.kept_defaults.iter().map(|it| (it.key.into(), it.value.into())));
         settings.insert("dataDir".into(), args.data_dir.display().to_string());
         settings.insert("dataLogDir".into(), args.journal_dir().display().to_string());
         if let Some(member_list) = value_in(&original, "dynamicConfigFile").filter(|it| !it.trim().is_empty()) {

@@ -16,7 +16,7 @@ use super::installation::{Installation, client_port};
 use super::process::{Process, is_same_file};
 use super::record::{Phase, Record};
 use super::units::{self, ApacheUnit};
-use super::version::{self, HOST_VERIFICATION_KEY, Version};
+use super::version::{self, Version};
 use super::{AdoptArgs, Outcome, claims, disks, quoted};
 use crate::check::{self, Findings};
 use crate::health::local_address;
@@ -49,10 +49,7 @@ pub(super) fn print(args: &AdoptArgs) -> Outcome {
         [found.errors, obstacles(&apache, args, &record), Vec::from_iter(claims::service_conflict(args, &record))]
             .concat();
     outln!("#!/bin/sh\n# From Apache ZooKeeper to ringkeeper, on this host.");
-    print_section(
-        "Works as it is",
-        &[unchanged_settings(&apache.config, apache.version()), carried_over(&apache, args)].concat(),
-    );
+    print_section("Works as it is", &[unchanged_settings(&apache), carried_over(&apache, args)].concat());
     print_section(
         "Differs",
         &[
@@ -93,7 +90,8 @@ fn listing(title: &str, names: impl IntoIterator<Item = String>) -> Option<Strin
 }
 
 /// Lists the settings and logins that work unchanged.
-fn unchanged_settings(config: &Config, version: Option<Version>) -> Vec<String> {
+fn unchanged_settings(apache: &Installation) -> Vec<String> {
+    let (config, version) = (&apache.config, apache.version());
     let mut found = vec![match &config.ensemble {
         Some(ensemble) => format!("Server {} of {} members.", ensemble.my_id, ensemble.members.len()),
         None => "A standalone server.".to_owned(),
@@ -106,6 +104,7 @@ fn unchanged_settings(config: &Config, version: Option<Version>) -> Vec<String> 
     let keys =
         config.effective.iter().filter(|it| it.place.as_ref().is_some_and(|it| !differs(it))).map(|it| it.key.clone());
     let keys = keys.filter(|key| !version.is_some_and(|it| it.ignores(key)));
+    let keys = keys.filter(|key| apache.kept_defaults.iter().all(|it| it.key != key));
     found
         .extend(listing("The settings", keys.filter(|key| key != "admin.enableServer" || config.http.admin.is_some())));
     found.extend(config.auth.login.as_ref().map(|login| login.line()));
@@ -129,11 +128,7 @@ fn carried_over(apache: &Installation, args: &AdoptArgs) -> Vec<String> {
         found.push(format!("Apache is process {} of user {}, {how}.", process.0, launch.user));
     }
     found.extend(apache.version().map(|it| format!("This plan compares ringkeeper with Apache {it}.")));
-    if apache.needs_host_verification() {
-        found.push(format!(
-            "Apache verifies the members' host names, so the copy of zoo.cfg gets {HOST_VERIFICATION_KEY}=true."
-        ));
-    }
+    found.extend(apache.kept_defaults.iter().map(ToString::to_string));
     found.extend(listing("The flags", apache.flags.settings.clone()));
     found.extend(listing("The limits", units::limits(unit.as_ref(), apache.launch.as_ref())));
     found.extend(listing(
