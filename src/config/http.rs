@@ -134,8 +134,8 @@ pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult 
     }
     let keys = &draft.http;
     if keys.admin_enabled.is_none() && keys.admin_port.is_some() && keys.admin_address.is_none() {
-        let text = "admin.serverPort also opens the AdminServer on all addresses, as with Apache; add admin.serverAddress=127.0.0.1, or \
-                    admin.enableServer=true if that is intended";
+        let text = "admin.serverPort also opens the AdminServer on all addresses, where Apache 3.10 leaves it off; add \
+                    admin.serverAddress=127.0.0.1 or admin.enableServer=false, or admin.enableServer=true if that is intended";
         draft.warn(&place_of(draft, "admin.serverPort"), text);
     }
     if draft.http.prometheus {
