@@ -385,6 +385,7 @@ fn of_roll_call((subject, it): &(Subject, shared::Finding)) -> Option<Finding> {
         Subject::Logins => ("Logins", "RingkeeperLoginsFail"),
         Subject::AccessRules => ("Access rules", "access"),
         Subject::Refusals => ("Refused requests", "access"),
+        Subject::RefusedSnapshot => ("Refused backup", "RK5005"),
         Subject::FilesOnDisk => ("Files of another member", "RingkeeperConfigurationNotInForce"),
         Subject::SetAside => ("Old data is set aside", "RK2008"),
     };

@@ -105,6 +105,16 @@ pub static COMMANDS: &[Command] = &[
     get_even_if_not_serving(&["zabstate"], Show(Host, fields::zab_state), "the current Zab phase, and whether the server votes"),
 ];
 
+fn named(name: &str) -> Option<&'static Command> {
+    COMMANDS.iter().find(|command| command.names.contains(&name))
+}
+
+/// Whether this is the path of the command `snapshot`.
+pub(crate) fn is_snapshot(path: &str, control: &Control) -> bool {
+    let name = path.strip_prefix(&control.config.http.command_url).and_then(|rest| rest.strip_prefix('/'));
+    name.and_then(named).is_some_and(|command| matches!(command.handler, Handler::Snapshot))
+}
+
 /// Handles every request to the admin port that matches no route. Like Apache, answers most errors with status 200
 /// (parity AD-08).
 pub(crate) async fn serve(State(control): State<Control>, request: Request) -> Response {
@@ -119,7 +129,7 @@ pub(crate) async fn serve(State(control): State<Control>, request: Request) -> R
                 .into_response();
         }
     };
-    let Some(command) = COMMANDS.iter().find(|command| command.names.contains(&name)) else {
+    let Some(command) = named(name) else {
         return failed(
             name,
             Failure::new(StatusCode::OK, format!("Unknown command: {name}")).with_code(Code::UnknownCommand),

@@ -16,7 +16,7 @@
 //!   failure.rs        the error response
 //!
 //!   monitoring: probes, scrape, slow, znode_limits
-//!   backups:    backup, backup_source, transactions, forgetting, pace, rate_limit
+//!   backups:    backup, backup_source, transactions, forgetting, pace, rate_limit, refused_snapshots
 //!   commands:   member, admin_ports, handover, rejoin, end_session, refusals, evidence, live_evidence, placement
 //!   Apache's formatting of JSON: jackson
 //! ```
@@ -51,6 +51,7 @@ mod placement;
 mod probes;
 mod rate_limit;
 pub mod refusals;
+mod refused_snapshots;
 mod rejoin;
 mod routes;
 pub mod sasl;
@@ -76,7 +77,7 @@ pub use placement::{Changes, Threads};
 pub use probes::readiness;
 use ringkeeper_config::Config;
 use ringkeeper_state::tree::auth::AuthRules;
-use ringkeeper_wire::base::limits;
+use ringkeeper_wire::base::{Throttle, limits};
 pub use routes::{ROUTES, Route};
 use serde_json::Value;
 pub use slow::{SlowRequest, slow_requests};
@@ -107,6 +108,8 @@ pub struct Control {
     disk: Arc<tokio::sync::Mutex<()>>,
     snapshots: rate_limit::RateLimiter,
     restores: rate_limit::RateLimiter,
+    /// Limits the log lines about refused snapshots.
+    refused_snapshots: Arc<Mutex<Throttle>>,
     /// The read positions of continuous backups in the journal.
     readers: Arc<transactions::Readers>,
     /// Decides which backups may receive old values that the history settings hide.
@@ -151,6 +154,7 @@ pub fn start(
         disk: Arc::default(),
         snapshots: rate_limit::RateLimiter::default(),
         restores: rate_limit::RateLimiter::default(),
+        refused_snapshots: Arc::new(Mutex::new(refused_snapshots::LOG_THROTTLE)),
         readers: Arc::default(),
         forgetting: Arc::default(),
     };

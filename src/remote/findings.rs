@@ -6,7 +6,8 @@ use std::fmt::Display;
 
 use ringkeeper_client::field;
 use ringkeeper_wire::phrases::{
-    ACCESS_RULES, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, REFUSING, SET_ASIDE, SET_ASIDE_ADVICE, WOULD_NOT_START,
+    ACCESS_RULES, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, REFUSING, SET_ASIDE, SET_ASIDE_ADVICE,
+    SNAPSHOT_REFUSED, WOULD_NOT_START,
 };
 use serde::Serialize;
 
@@ -67,6 +68,7 @@ pub enum Subject {
     Logins,
     AccessRules,
     Refusals,
+    RefusedSnapshot,
     FilesOnDisk,
     SetAside,
 }
@@ -124,6 +126,11 @@ pub fn of_members(roll: Option<&Roll>, members: &[Told<'_>]) -> Vec<(Subject, Fi
             let next = "Run `ringkeeper access refusals` to see who is refused. More: `ringkeeper help access`";
             let what = "the access rules keep refusing clients";
             found.add(Subject::Refusals, Level::Warning, Some(member), what, next);
+        }
+        if member.says(SNAPSHOT_REFUSED) {
+            let next = "Its log names the caller and the cause. More: `ringkeeper help RK5005`";
+            let what = "has refused a request for a snapshot, so a backup job may be saving nothing";
+            found.add(Subject::RefusedSnapshot, Level::Warning, Some(member), what, next);
         }
         if !member.has_health_page {
             check_files(member, &mut found);

@@ -21,6 +21,9 @@ use ringkeeper_client::{Error, Options, Outage, Protocol, dial, parse_address};
 
 pub const ADMIN_PORT: u16 = 8080;
 
+/// By this header, a server tells ringkeeper's commands from other programs. It grants nothing.
+pub const USER_AGENT: &str = "ringkeeper";
+
 /// If set, this process uses it for admin ports in place of the TLS in [`Options`]. A command in a server's container
 /// needs that, because the admin port can have other stores than the client port, or TLS while the client port has none.
 pub static ADMIN_TLS: OnceLock<tls::Client> = OnceLock::new();

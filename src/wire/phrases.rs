@@ -19,6 +19,9 @@ pub const WOULD_NOT_START: &str = "Start problem: the server would not start aga
 /// A line of `srvr` while the enforced access rules keep refusing clients.
 pub const REFUSING: &str = "Access problem: the rules keep refusing clients";
 
+/// A line of `srvr` after a request for a snapshot was refused.
+pub const SNAPSHOT_REFUSED: &str = "Backup problem: the last request for a snapshot was refused";
+
 /// Begins a line of `srvr` with the names of the data that is set aside. Anybody may see it, so it has no paths.
 pub const SET_ASIDE: &str = "Set aside: ";
 

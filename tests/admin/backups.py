@@ -2,11 +2,14 @@
 
 import contextlib
 import signal
+import subprocess
 import threading
+import time
 from functools import partial
 
 from kazoo.exceptions import KazooException
 from kazoo.security import make_acl, make_digest_acl
+from lib import servers
 from rig import APACHES_RULE, NO_RATE_LIMIT, Server, ensemble, serving, until
 
 
@@ -186,3 +189,37 @@ def test_members_agree_when_the_leader_dies_in_a_restore():
             assert all(tree(member) == decided for member in serving(members)), step
             outcomes.append("backup" if decided == kept else "old")
     return " ".join(outcomes)
+
+
+def test_a_refused_snapshot_is_a_warning_until_one_is_served():
+    def run(server, *words):
+        ports = "--server", f"127.0.0.1:{server.port}", "--admin", f"127.0.0.1:{server.admin}"
+        return subprocess.run([servers.ringkeeper_binary(), *words, *ports], capture_output=True)
+
+    def warns(server):
+        status = run(server, "status")
+        assert status.returncode == 0, status
+        return status.stdout.count(b"has refused a request for a snapshot")
+
+    def logged(server):
+        return [line for line in server.log.read_text().splitlines() if "RK5005" in line]
+
+    with Server(APACHES_RULE) as server:
+        snapshot(server, has_key=False)
+        assert server.command("restore", b"x").status == 401 and not warns(server)
+        refusals = [("no valid login", {}), ("ran too recently", {"auth": "ip", "has_key": False}),
+                    ("unknown host name", {"headers": {"Host": "forged.invalid"}}), ("takes GET", {"method": "POST"})]
+        for cause, options in refusals:
+            assert server.command("snap?forged", **options).status > 400
+            assert warns(server) == 1
+            until(cause, lambda cause=cause: any(cause in line and "WARN" in line for line in logged(server)))
+            snapshot(server)
+            assert not warns(server)
+        began = time.monotonic()
+        for _ in range(200):
+            server.command("snapshot")
+        assert len(logged(server)) <= 5 * (2 + (time.monotonic() - began) // 60) and "forged" not in "".join(logged(server))
+    with Server("admin.snapshot.enabled=false\n") as server:
+        assert run(server, "backup", "save", "-").returncode == 1 and not warns(server)
+        assert server.command("snapshot", auth="ip").status == 503 and warns(server)
+        until("the log has the cause", lambda: ["admin.snapshot.enabled" in line for line in logged(server)] == [True])

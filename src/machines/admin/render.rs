@@ -6,7 +6,8 @@ use ringkeeper_state::access::RecentRefusals;
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_state::mail::{QuotaReport, Report, Service, Sizes, TreeReport};
 use ringkeeper_wire::phrases::{
-    CANNOT_DIAL, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, QUOTAS_ENFORCED, REFUSING, SET_ASIDE, WOULD_NOT_START,
+    CANNOT_DIAL, LOGIN_PROBLEM, NAMES_UNVERIFIED, NOT_IN_FORCE, QUOTAS_ENFORCED, REFUSING, SET_ASIDE, SNAPSHOT_REFUSED,
+    WOULD_NOT_START,
 };
 
 use super::Word;
@@ -149,6 +150,7 @@ fn server_status(word: Word, report: &Report) -> String {
     text.extend(replica.host.would_not_start.then(|| format!("{WOULD_NOT_START}\n")));
     let is_refusing = RecentRefusals::continue_in(report.shards.iter().map(|it| it.recent_refusals), replica.now_wall);
     text.extend(is_refusing.then(|| format!("{REFUSING}\n")));
+    text.extend(replica.has_refused_snapshot.then(|| format!("{SNAPSHOT_REFUSED}\n")));
     let set_aside = Vec::from_iter(replica.host.set_aside.iter().map(|it| it.name.escape_debug().to_string()));
     text.extend(set_aside.first().map(|_| format!("{SET_ASIDE}{}\n", set_aside.join(", "))));
     text

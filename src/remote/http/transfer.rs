@@ -119,6 +119,7 @@ impl Transfer {
             .uri(target)
             .header(header::HOST, address.to_string())
             .header(header::AUTHORIZATION, authorization_value(credentials.login.as_deref(), options)?.as_bytes())
+            .header(header::USER_AGENT, super::USER_AGENT)
             .header(header::CONNECTION, "close")
             .header(header::CONTENT_LENGTH, bytes);
         let stream =

@@ -192,7 +192,7 @@ pub struct HostFacts {
     pub max_file_descriptor_count: i64,
     /// Gauges that exist only with certain settings, by the names that `mntr` shows.
     pub gauges: Vec<(&'static str, i64)>,
-    /// `3.9.5-ringkeeper-<our version>-<commit>, built on <date>`: the leading number is ZooKeeper's.
+    /// `3.9.7-ringkeeper-<our version>-<commit>, built on <date>`: the leading number is ZooKeeper's.
     pub version: String,
     /// The migration from Apache is not finished, so this member may still return to it.
     pub is_migrating: bool,
@@ -257,6 +257,8 @@ pub struct ReplicaReport {
     pub digests: Vec<(Zxid, i64)>,
     pub trace_mask: i64,
     pub enforces_quotas: bool,
+    /// The last request for a snapshot at the admin port was refused, not long ago.
+    pub has_refused_snapshot: bool,
     /// Filled for `Metrics`: the limits (-1 if unset) and the usage of each quota.
     pub quotas: Vec<QuotaReport>,
     /// Filled for `Metrics`.

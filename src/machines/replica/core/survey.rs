@@ -67,6 +67,7 @@ impl Core {
             server_state: "standalone",
             member: None,
             enforces_quotas: self.settings.rules.enforce_quota,
+            has_refused_snapshot: self.telemetry.recovery_points.has_recent_refusal(now.wall),
             last_zxid: self.zxids.committed,
             last_snapshot: self.storage.snapshots.newest(),
             uptime_ms: now.mono.millis_since(self.telemetry.started),

@@ -54,11 +54,19 @@ pub struct RecoveryPoints {
     pub saved: Option<WallMs>,
     /// When a continuous backup was last up to date with this server.
     pub followed: Option<WallMs>,
+    /// When the last request for a snapshot was refused. `None` if that request was served.
+    pub refused: Option<WallMs>,
     /// The time of the oldest state in the history.
     pub history_from: Option<WallMs>,
 }
 
 impl RecoveryPoints {
+    /// A nightly job keeps this true, and the refusal of a job that was removed is forgotten.
+    pub(super) fn has_recent_refusal(&self, now: WallMs) -> bool {
+        const TWO_DAYS_MS: i64 = 2 * 86_400_000;
+        self.refused.is_some_and(|time| now.0.saturating_sub(time.0) < TWO_DAYS_MS)
+    }
+
     /// Ages in seconds; -1 if there is none.
     pub fn gauges(&self, now: WallMs) -> [(&'static str, i64); 3] {
         let age = |time: Option<WallMs>| time.map_or(-1, |time| now.0.saturating_sub(time.0).max(0) / 1000);
@@ -252,5 +260,17 @@ impl AckTimer {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_snapshot_outlasts_a_night_and_is_then_forgotten() {
+        let points = RecoveryPoints { refused: Some(WallMs(0)), ..RecoveryPoints::default() };
+        let after = |hours: i64| points.has_recent_refusal(WallMs(hours * 3_600_000));
+        assert_eq!([0, 25, 48].map(after), [true, true, false]);
     }
 }
