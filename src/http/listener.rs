@@ -102,6 +102,7 @@ pub(crate) fn open(http_listener: HttpListener, pages: Router, control: &Control
     router = router.merge(pages);
     if purpose == Purpose::Admin {
         router = router.layer(axum::middleware::from_fn_with_state(control.clone(), super::sasl::negotiate));
+        router = router.layer(axum::middleware::from_fn_with_state(control.clone(), super::refused_snapshots::observe));
     }
     let port = Port { router, purpose, speaks_plain, keys, idle, machines: control.machines.clone() };
     tokio::spawn(accept(TcpListener::from_std(listener)?, Arc::new(port)));
