@@ -45,7 +45,7 @@ pub use dial::Handshake;
 pub use error::{Cause, Error, Outage};
 pub use extensions::{Abilities, ChildrenPage};
 pub use handle::{Client, Pending, pipelined, pipelined_small};
-pub use options::{Login, Options, parse_address};
+pub use options::{Login, Options, parse_address, refuse_dns_srv};
 pub use requests::{ANY_VERSION, Node, Reconfig};
 pub use ringkeeper_auth::sasl::{Keytab, User};
 pub use ringkeeper_auth::tls::{Client as TlsClient, Store};

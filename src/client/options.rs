@@ -37,6 +37,7 @@ pub enum Login {
 impl Options {
     /// Plain connections without a login to `HOST[:PORT][,HOST[:PORT]...][/CHROOT]`.
     pub fn new(connect_string: &str) -> Result<Options, String> {
+        refuse_dns_srv(connect_string).map_err(|why| format!("the connect string {why}"))?;
         let (hosts, chroot) = connect_string.split_at(connect_string.find('/').unwrap_or(connect_string.len()));
         if !chroot.is_empty() && !path::is_valid(chroot) {
             return Err(format!("the chroot `{chroot}` in the connect string is not a valid znode path"));
@@ -88,6 +89,16 @@ impl Options {
     }
 }
 
+/// Refuses the form `dns-srv://NAME` of ZooKeeper 3.10's client. The error lacks a subject, and quotes nothing.
+#[doc(hidden)]
+pub fn refuse_dns_srv(connect_string: &str) -> Result<(), &'static str> {
+    match connect_string.to_ascii_lowercase().contains("dns-srv://") {
+        true => Err("has dns-srv://, but ringkeeper does not look up DNS SRV records; list the servers as \
+                     HOST:PORT,HOST:PORT"),
+        false => Ok(()),
+    }
+}
+
 /// `HOST`, `HOST:PORT`, or either with an IPv6 address in brackets.
 pub fn parse_address(text: &str, default_port: u16) -> Result<PeerAddress, String> {
     let (host, port) = match text.rsplit_once(':') {
@@ -114,5 +125,13 @@ mod tests {
         for wrong in ["", "a:b", ":1", "a/x/", "a:65536"] {
             assert!(Options::new(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn dns_srv_is_refused_with_the_cause() {
+        for text in ["dns-srv://zk.example", "dns-srv://zk.example/app", " DNS-SRV://zk", "a:1,dns-srv://zk"] {
+            assert!(Options::new(text).unwrap_err().contains("does not look up DNS SRV records"), "{text}");
+        }
+        assert!(Options::new("dns-srv:2181/dns-srv").is_ok());
     }
 }

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ringkeeper_client::{Options, parse_address};
+use ringkeeper_client::{Options, parse_address, refuse_dns_srv};
 use ringkeeper_wire::base::saved;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,7 +96,7 @@ impl Key {
             _ if value.contains(|c: char| c.is_control() || c == saved::NO_TEXT) => Err("is not plain text in UTF-8"),
             Kind::Name if value.contains(':') => Err(HAS_PASSWORD),
             Kind::Servers | Kind::Admin if ports().any(has_login) => Err(HAS_PASSWORD),
-            Kind::Servers if !are_servers() => Err(INVALID_ADDRESSES),
+            Kind::Servers if !are_servers() => refuse_dns_srv(value).and(Err(INVALID_ADDRESSES)),
             Kind::Admin if !ports().all(is_admin) => Err(INVALID_ADDRESSES),
             Kind::Login if !matches!(value, "digest" | "sasl" | "kerberos") => Err("must be digest, sasl or kerberos"),
             Kind::Switch if !matches!(value, "true" | "false") => Err("must be true or false"),
@@ -240,6 +240,7 @@ mod tests {
             ("admin = http://super:hush@a", "must not hold a password"),
             ("admin = http://a/,http://super:hush@b", "must not hold a password"),
             ("admin = hush:1,b:c", "must be HOST:PORT"),
+            ("server = dns-srv://hush", "does not look up DNS SRV records"),
             ("login = hush", "digest, sasl or kerberos"),
             ("user = \"hush", "quote"),
             ("user = # hush", "no value"),
