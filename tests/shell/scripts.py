@@ -9,7 +9,7 @@ from rig import LOGINS, Running, expect, has, same, scratch, servers, until
 from standins import Refuser
 
 EVENTS = r"\nWATCHER::\n|\nWatchedEvent .*\n"
-DECLARED = r"(?m)^[\d:,]{12} ERROR .*\n|^\tat .*\n|^Caused by: .*\n|^\t\.\.\. \d+ more\n|^ringkeeper: .*\n|^ZooKeeper JMX .*\n|(?<=CLI version: 3\.9\.5-).*"
+DECLARED = r"(?m)^[\d:,]{12} ERROR .*\n|^\tat .*\n|^Caused by: .*\n|^\t\.\.\. \d+ more\n|^ringkeeper: .*\n|^ZooKeeper JMX .*\n|(?<=CLI version: 3\.)\d+\.\d+-.*|^\texit \n"
 # Two runs make their znodes one after the other. `zkcli_arguments` compares these fields, on the same znode.
 OF_THE_RUN = r"(?m)(?<=Zxid = 0x)\w+|(?<=time = ).*|(?<=Owner = 0x)\w\w+|(?<=zxid: )\d+|(?<=^version=)\w+|^\w{9}(?= 127)"
 
@@ -97,6 +97,17 @@ def zkcli_arguments(rig):
     compare(transcript(done.returncode, done.out, done.err), transcript(nobody.process.wait(60), nobody.text(), nobody.text("err")))
 
 
+def zkcli_of_3_10(rig):
+    """3.9.5 has neither `exit` nor dns-srv://."""
+    def ended_by(word):
+        done = rig.run("zkCli.sh", "-server", rig.address, input=f"create -e /{word}\nget /none\n{word}\ncreate /after\n".encode(), code=1)
+        same([rig.zk.exists(path) for path in (f"/{word}", "/after")], [None, None])
+        return transcript(done.returncode, done.out, done.err).replace(f"/{word}", "")
+
+    compare(ended_by("quit"), ended_by("exit"))
+    has(rig.run("zkCli.sh", "-server", "dns-srv://zk.invalid/app", "ls", "/", code=2).err, "DNS SRV")
+
+
 def zkserver_status(rig):
     (rig.folder / "dynamic").write_text(rig.member + "\n")
     cases = [("status", f"clientPort={rig.port}\nclientPortAddress=127.0.0.1"), ("status", f"dynamicConfigFile={rig.folder}/dynamic"),
@@ -135,8 +146,8 @@ def zkserver_life(rig):
     serves()
     server.process.terminate()
     server.ends()
-    has(script("version"), r"^Apache ZooKeeper, version 3\.9\.5-ringkeeper")
+    has(script("version"), r"^Apache ZooKeeper, version 3\.9\.7-ringkeeper")
     has(script("print-cmd"), f'"serve" "{home}/zoo.cfg"')
 
 
-COMPARISONS = [zkcli_transcript, zkcli_refusals, zkcli_ends, zkcli_arguments, zkserver_status]
+COMPARISONS = [zkcli_transcript, zkcli_refusals, zkcli_ends, zkcli_arguments, zkcli_of_3_10, zkserver_status]

@@ -32,7 +32,7 @@ const REFRESH: Duration = Duration::from_secs(3);
 
 /// ZooKeeper's version comes first, because tools derive a server's features from it (parity FL-46).
 pub const VERSION: &str = concat!(
-    "3.9.5-ringkeeper-",
+    "3.9.7-ringkeeper-",
     env!("CARGO_PKG_VERSION"),
     "-",
     env!("RINGKEEPER_COMMIT"),

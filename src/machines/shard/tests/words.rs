@@ -10,7 +10,7 @@ use crate::admin::{Survey, Whitelist};
 fn ask(rig: &mut Rig, word: &[u8]) -> String {
     let mut survey = Survey::new(1);
     survey.set_host(HostFacts {
-        version: "3.9.5-ringkeeper-0.1.0-0, built on 2026-01-01".into(),
+        version: "3.9.7-ringkeeper-0.1.0-0, built on 2026-01-01".into(),
         configuration: vec![("clientPort".into(), "2181".into()), ("dataDir".into(), "/d".into())],
         environment: vec![("host.name".into(), String::new())],
         data_dir_size_bytes: 7,
@@ -71,7 +71,7 @@ fn words_are_answered_exactly() {
     assert_eq!(ask(&mut rig, b"conf"), "clientPort=2181\ndataDir=/d\ndataDirSize=7\n");
     assert_eq!(
         ask(&mut rig, b"envi"),
-        "Environment:\nzookeeper.version=3.9.5-ringkeeper-0.1.0-0, built on 2026-01-01\nhost.name=<NA>\n"
+        "Environment:\nzookeeper.version=3.9.7-ringkeeper-0.1.0-0, built on 2026-01-01\nhost.name=<NA>\n"
     );
     assert_eq!(ask(&mut rig, b"crst"), "Connection stats reset.\n");
     with_watch(&mut rig);
@@ -82,7 +82,7 @@ fn words_are_answered_exactly() {
     rig.commit(&create("/x", b""));
     assert_eq!(
         ask(&mut rig, b"srvr"),
-        "Zookeeper version: 3.9.5-ringkeeper-0.1.0-0, built on 2026-01-01\nLatency min/avg/max: 0/0.0/0\n\
+        "Zookeeper version: 3.9.7-ringkeeper-0.1.0-0, built on 2026-01-01\nLatency min/avg/max: 0/0.0/0\n\
          Received: 1\nSent: 2\nConnections: 2\nOutstanding: 0\nZxid: 0x1\nMode: standalone\nNode count: 6\n"
     );
 }

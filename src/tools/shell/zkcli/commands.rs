@@ -47,6 +47,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("delete", "[-v version] path", "v:", Remote(znodes::delete)),
     row("deleteall", "path [-b batch size]", "b:", Remote(znodes::delete_all)),
     row("delquota", "[-n|-b|-N|-B] path", "n b N B", Remote(quotas::delete)),
+    row("exit", "", "", Local(quit)),
     row("get", "[-s] [-w] [-b] [-x] path", "s w b x", Remote(znodes::get)),
     row("getAcl", "[-s] path", "s", Remote(znodes::get_acl)),
     row("getAllChildrenNumber", "path", "", Remote(znodes::count)),

@@ -1,5 +1,5 @@
 //! Stands in for `zkCli.sh`, with the arguments, the output and the exit codes of ZooKeeper 3.9.5's shell.
-//! Scripts read that output, so its oddities are kept.
+//! Scripts read that output, so its oddities are kept. `exit` is from 3.10.
 //!
 //! ```text
 //!   syntax.rs    words and options        znodes.rs   reads, writes, ACLs, watches
