@@ -15,6 +15,7 @@ from rig import PROVIDER, STORES, Server, ask, ensemble, serving, until
 HERE = Path(__file__).resolve().parent
 RULES = servers.REPOSITORY / "deploy/chart/files/alerts.yaml"
 JMX_NAMES = RULES.with_name("jmx-names.yaml")
+TOTAL_NAMES = RULES.with_name("total-names.yaml")
 DASHBOARD = RULES.with_name("dashboard.json")
 # tests/interop/test_kerberos_servers.py scrapes these.
 ONLY_WITH_SASL = {"sasl_failed_logins_in_a_row", "sasl_failing_addresses", "kerberos_renewals_failing"}
@@ -30,7 +31,8 @@ def prometheus(members):
     """Scrapes the members. Gives a function that asks its API."""
     port, = servers.unused_ports(1)
     job = {"job_name": "zk", "static_configs": [{"targets": [f"127.0.0.1:{member.metrics}" for member in members]}]}
-    config = {"global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": [str(RULES), str(JMX_NAMES)], "scrape_configs": [job]}
+    config = {"global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": [*map(str, (RULES, JMX_NAMES, TOTAL_NAMES))],
+              "scrape_configs": [job]}
 
     def api(path, **query):
         answer = ask(port, f"/api/v1/{path}?{urllib.parse.urlencode(query)}")
@@ -64,10 +66,11 @@ def test_every_alert_has_a_page():
     return f"{len(alerts)} alerts"
 
 
-def test_the_rules_for_the_names_of_the_jmx_exporter_pass_their_test():
-    for arguments in ("check", "rules", "--lint-fatal", JMX_NAMES), ("test", "rules", HERE / "jmx_names_test.yaml"):
-        code, said = promtool(*arguments)
-        assert code == 0, said
+def test_the_recording_rules_pass_their_tests():
+    for rules, tests in (JMX_NAMES, "jmx_names_test.yaml"), (TOTAL_NAMES, "total_names_test.yaml"):
+        for arguments in ("check", "rules", "--lint-fatal", rules), ("test", "rules", HERE / tests):
+            code, said = promtool(*arguments)
+            assert code == 0, said
 
 
 def test_counters_have_the_names_of_either_release():
@@ -98,6 +101,7 @@ def test_prometheus_and_probes_follow_three_members_into_a_lost_quorum():
         assert values("ringkeeper_is_leader") == [0, 0, 1] and values("synced_followers") == [2]
         for name in re.findall(r"record: (zookeeper_\w+)", JMX_NAMES.read_text()):
             until(f"each member has {name}", lambda: len(values(name)) == 3)
+        until("each member has the name of 3.10 once", lambda: len(values("rate(looking_count_total[1m])")) == 3)
         panels = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if panel["type"] != "row"]
         assert all(panel["description"] for panel in panels) and len({panel["title"] for panel in panels}) == len(panels)
         queries = [target["expr"] for panel in panels for target in panel["targets"]]

@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 from lib import servers
-from monitoring import DASHBOARD, HERE, JMX_NAMES, RULES, names_in, promtool
+from monitoring import DASHBOARD, HERE, JMX_NAMES, RULES, TOTAL_NAMES, names_in, promtool
 from rig import CERTIFICATES, STORES, ensemble, serving, until
 
 ALERT_TESTS = HERE / "alerts_test.yaml"
@@ -78,13 +78,21 @@ def test_every_alert_fires_with_both_spellings():
 
 def test_a_real_server_exports_the_series_that_the_rules_are_tested_with():
     other = other_spellings()
-    inputs = input_series(ALERT_TESTS.read_text() + (HERE / "jmx_names_test.yaml").read_text())
+    inputs = input_series(ALERT_TESTS.read_text() + "".join(file.read_text() for file in HERE.glob("*_names_test.yaml")))
     for ends_with_total in False, True:
         real = exported(ends_with_total)
         for name, labels in map(parse, inputs):
             spellings = name, other.get(name)
             assert name in NOT_SCRAPED_HERE or any(it in spellings and labels <= its_labels for it, its_labels in real), (name, labels)
     return f"{len(inputs)} series"
+
+
+def test_the_rules_record_what_the_setting_renames():
+    rules = dict(re.findall(r"record: (\w+), expr: '(\w+) ", TOTAL_NAMES.read_text()))
+    # This counter has no sample before a quota has refused a write.
+    assert rules.pop("quota_exceeded_error_per_namespace_total") == "quota_exceeded_error_per_namespace"
+    assert "digest_mismatches_count_total" in rules and rules.items() <= other_spellings().items(), rules
+    return f"{len(rules)} counters"
 
 
 def test_every_query_names_both_spellings_of_its_counters():
