@@ -190,6 +190,7 @@ pub static KEYS: &[Key] = &[
     key("secureClientPortAddress", Native, "", Honoured(Judged(secure::port_address)), "address or host name that secureClientPort binds; all addresses when unset"),
     key("dataDir", Native, "", Honoured(Judged(parsers::data_dir)), "directory of snapshots, myid and epoch files"),
     key("dataLogDir", Native, "", Honoured(Judged(parsers::data_log_dir)), "directory of the journal (the transaction log); dataDir when unset"),
+    key("java.net.preferIPv4Stack", Bare, "false", Honoured(Flag(|d, v| d.config.client.prefers_ipv4 = v)), "true = a port on all addresses or on 0.0.0.0 accepts only IPv4"),
     key("tickTime", Native, "3000", Honoured(Reading::Native(1, I32, |d, v| d.config.client.tick_time_ms = v as u32)), "length of a tick in ms: the unit of initLimit and syncLimit, and the granularity of session expiry"),
     key("minSessionTimeout", Native, "-1", Honoured(Reading::Native(-1, I32, |d, v| d.min_session_timeout_ms = v)), "shortest session timeout that a client is granted, in ms; -1 = 2 * tickTime"),
     key("maxSessionTimeout", Native, "-1", Honoured(Reading::Native(-1, I32, |d, v| d.max_session_timeout_ms = v)), "longest session timeout that a client is granted, in ms; -1 = 20 * tickTime"),

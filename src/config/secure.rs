@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use ringkeeper_auth::tls::{self, ClientAuth, Kind, PeerKind, Protocol, Suite};
 
-use super::assemble::{Outside, listener};
 use super::draft::{Draft, Setting, TlsOptions};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, ConfigErrorKind, ConfigResult, Place};
@@ -123,16 +122,12 @@ pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     Ok(())
 }
 
-/// Resolves the TLS port and host name verification, and checks the TLS settings that are in use.
+/// Resolves host name verification, and checks the TLS settings that are in use.
 /// `callers_are_named` turns on that verification for incoming connections, and `dialled_are_named` for outgoing ones.
-pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult {
-    let found =
-        listener(&draft.secure_client_port, &draft.secure_client_port_address, "secureClientPort=2281", outside)?;
+pub(super) fn resolve(draft: &mut Draft) -> ConfigResult {
     let (clients, members) = (&draft.clients_tls, &draft.members_tls);
     let config = &mut draft.config;
     let secure = &mut config.client.secure;
-    secure.addr = found.map(|(address, _)| address);
-    secure.addr_is_any = found.is_some_and(|(_, is_any)| is_any);
     // `names` is the setting `hostnameVerification`, and `callers_names` is `clientHostnameVerification`.
     secure.tls.callers_are_named = clients.names.unwrap_or(true) && clients.callers_names.unwrap_or(false);
     // In FIPS mode Apache never verifies members' host names, even if configured to (TL-38). Here FIPS mode only
@@ -150,6 +145,9 @@ pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult 
     if config.client.secure.is_on() {
         config.auth.x509_enabled = true;
         config.refusals.extend(check_tls(&config.client.secure.tls, clients, &place)?);
+    } else if config.client.secure.stands_by {
+        config.auth.x509_enabled = true;
+        config.client.secure.stands_by = check_tls(&config.client.secure.tls, clients, &place) == Ok(Vec::new());
     }
     // By default, the admin port verifies client certificates with the `ssl.quorum.*` settings too.
     if config.quorum.secure.needs_keys() || draft.http.admin_needs_certificate {

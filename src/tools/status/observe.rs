@@ -275,7 +275,7 @@ impl Discovery<'_> {
         for (member, admin) in members.iter().zip(&admins).filter(|(it, _)| !has_exact_port(it, self.options)) {
             let is_given = ports.get(&member.id).is_some_and(|it| id_low_bytes.contains_key(it));
             if let Some(port) = admin.as_ref().ok().and_then(|it| it.identity.client_port).filter(|_| !is_given) {
-                ports.insert(member.id, client_address(member, port, true));
+                ports.insert(member.id, client_address(member, port, self.options.tls.is_some()));
             }
         }
         // Given local ports may be tunnels, as from `kubectl port-forward`, to members that are otherwise unreachable.
