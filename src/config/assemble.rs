@@ -75,9 +75,15 @@ pub fn assemble_all(request: &Request, outside: &dyn Outside) -> (Config, Vec<Co
     let mut draft = Draft::new(Config::blank());
     match gather(&mut draft, request, outside) {
         Ok(gathered) => {
-            let mut errors = parse_settings(&mut draft, &gathered);
+            let faults = parse_settings(&mut draft, &gathered);
             draft.config.effective = effective(&gathered);
-            errors.extend(resolve_dependent_settings(&mut draft, outside));
+            // This server's `server.N` line may turn TLS on, which decides how much a fault matters.
+            let mut later_errors = resolve_place_in_ensemble(&mut draft, outside);
+            let mut errors = judge_faults(&mut draft, faults);
+            later_errors.extend(resolve_dependent_settings(&mut draft, outside));
+            // An error that names a key which has already failed would only repeat that failure.
+            later_errors.retain(|error| !draft.failed.iter().any(|key| error.to_string().contains(key)));
+            errors.extend(later_errors);
             remarks::report(&mut draft, &gathered, &mut errors);
             errors.sort_by_key(|error| Place::order(error.place.as_ref()));
             (draft.config, errors)
@@ -86,11 +92,11 @@ pub fn assemble_all(request: &Request, outside: &dyn Outside) -> (Config, Vec<Co
     }
 }
 
-/// Parses each setting into `draft`, and returns the parse errors. Unsupported settings go into `Config::refusals`.
-/// Both become warnings if the setting's feature is off. That is known only after all settings are read, hence two
-/// loops.
-fn parse_settings(draft: &mut Draft, gathered: &Gathered) -> Vec<ConfigError> {
-    // Each fault is its key, the error, and whether it is a parse error rather than a refusal to start.
+/// A setting's key, its error, and whether that is a parse error rather than a refusal to start.
+type Fault<'a> = (&'a String, ConfigError, bool);
+
+/// Parses each setting into `draft`.
+fn parse_settings<'a>(draft: &mut Draft, gathered: &'a Gathered) -> Vec<Fault<'a>> {
     let mut faults = Vec::new();
     for row in KEYS {
         for (.., setting) in gathered.values().filter(|(_, key, _)| std::ptr::eq(*key, row)) {
@@ -99,10 +105,18 @@ fn parse_settings(draft: &mut Draft, gathered: &Gathered) -> Vec<ConfigError> {
             faults.extend(draft.config.refusals.drain(refusal_count..).map(|refusal| (&setting.key, refusal, false)));
         }
     }
+    faults
+}
+
+/// Returns the parse errors. Unsupported settings go into `Config::refusals`. Both become warnings if the setting's
+/// feature is off.
+fn judge_faults(draft: &mut Draft, faults: Vec<Fault<'_>>) -> Vec<ConfigError> {
     let mut errors = Vec::new();
     for (key, fault, is_parse_error) in faults {
         match (disabled_feature_of(key, draft), &fault.place) {
             (Some(feature), Some(place)) => {
+                // A reconfig must not open a TLS port that ignores this setting.
+                draft.config.client.secure.stands_by &= feature != CLIENT_TLS;
                 draft.warn(place, format!("{}; it is not used without {feature}", fault.problem))
             }
             _ if is_parse_error => {
@@ -115,6 +129,8 @@ fn parse_settings(draft: &mut Draft, gathered: &Gathered) -> Vec<ConfigError> {
     errors
 }
 
+const CLIENT_TLS: &str = "secureClientPort";
+
 /// If `key` belongs to a feature that is off, returns the setting that would turn the feature on.
 fn disabled_feature_of(key: &str, draft: &Draft) -> Option<&'static str> {
     let (config, http) = (&draft.config, &draft.http);
@@ -124,7 +140,7 @@ fn disabled_feature_of(key: &str, draft: &Draft) -> Option<&'static str> {
     // decides, so the row for `className` exempts that key from the general `metricsProvider.` row.
     let features = [
         ("ssl.quorum.", config.quorum.secure.needs_keys() || has_https, "sslQuorum=true"),
-        ("ssl.", draft.secure_client_port.is_some() || config.client.secure.unified, "secureClientPort"),
+        ("ssl.", draft.secure_client_port.is_some() || config.client.secure.is_on(), CLIENT_TLS),
         ("admin.", has_admin, "admin.enableServer=true"),
         ("metricsProvider.className", true, ""),
         ("metricsProvider.ssl.", http.prometheus && http.metrics_tls_port.is_some(), "metricsProvider.httpsPort"),
@@ -136,16 +152,26 @@ fn disabled_feature_of(key: &str, draft: &Draft) -> Option<&'static str> {
     features.into_iter().find(|it| key.starts_with(it.0)).filter(|it| !it.1).map(|it| it.2)
 }
 
-/// Resolves what depends on several keys. Returns the errors that do not follow from earlier ones.
+/// Resolves the directories, the members and the client ports.
+fn resolve_place_in_ensemble(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
+    let mut errors = Vec::from_iter(resolve_directories(draft).err());
+    let plain = listener(&draft.client_port, &draft.client_port_address, "clientPort=2181", outside);
+    let tls = listener(&draft.secure_client_port, &draft.secure_client_port_address, "secureClientPort=2281", outside);
+    [draft.config.client.client_addr, draft.config.client.secure.addr] =
+        [plain, tls].map(|found| found.map_err(|error| errors.push(error)).ok().flatten());
+    errors.extend(membership::resolve(draft, outside));
+    errors
+}
+
+/// Resolves the rest of what depends on several keys.
 fn resolve_dependent_settings(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
     // The system property overrides `syncEnabled` in zoo.cfg.
     if let Some(sync_enabled) = draft.sync_enabled_property {
         draft.config.quorum.sync_enabled = sync_enabled;
     }
     let mut errors = Vec::new();
-    errors.extend(resolve_directories(draft).err());
-    errors.extend(resolve_client_port(draft, outside).err());
-    errors.extend(secure::resolve(draft, outside).err());
+    warn_without_client_port(draft);
+    errors.extend(secure::resolve(draft).err());
     errors.extend(resolve_limits(draft).err());
     order_throttle_weights(draft);
     // This must run before `login::resolve`, which empties `draft.login`. The secret file's name is stored there.
@@ -154,14 +180,10 @@ fn resolve_dependent_settings(draft: &mut Draft, outside: &dyn Outside) -> Vec<C
     errors.extend(parsers::resolve_enforced_schemes(draft).err());
     warn_of_unsafe(draft);
     report_capped_segments(draft);
-    errors.extend(membership::resolve(draft, outside));
     login::resolve_quorum_sasl_hosts(draft);
     errors.extend(http::resolve(draft, outside).err());
     errors.extend(ports::check_conflicts(draft).err());
     access::resolve(draft, outside);
-    // An error that names a key which has already failed would only repeat that failure.
-    let mentions_failed_key = |error: &ConfigError| draft.failed.iter().any(|key| error.to_string().contains(key));
-    errors.retain(|error| !mentions_failed_key(error));
     errors
 }
 
@@ -185,25 +207,22 @@ fn resolve_directories(draft: &mut Draft) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Combines a port and an address setting. The boolean is true if no address is set, so the port listens on all
-/// addresses. `example` is a sample port setting for error messages.
+/// Combines a port and an address setting. `example` is a sample port setting for error messages.
 pub(super) fn listener(
     port: &Option<(u16, Place)>,
     address: &Option<Setting>,
     example: &str,
     outside: &dyn Outside,
-) -> Result<Option<(SocketAddr, bool)>, ConfigError> {
+) -> Result<Option<SocketAddr>, ConfigError> {
     match (port, address) {
         (None, None) => Ok(None),
         (None, Some(address)) if address.value.is_empty() => Ok(None),
-        (Some((port, _)), Some(address)) if address.value.is_empty() => {
-            Ok(Some(((Ipv4Addr::LOCALHOST, *port).into(), false)))
-        }
+        (Some((port, _)), Some(address)) if address.value.is_empty() => Ok(Some((Ipv4Addr::LOCALHOST, *port).into())),
         (None, Some(address)) => {
             let key = example.split('=').next().unwrap_or(example);
             Err(address.wrong(format!("is set but {key} is not"), format!("add {example}")))
         }
-        (Some((port, _)), None) => Ok(Some((SocketAddr::from((Ipv4Addr::UNSPECIFIED, *port)), true))),
+        (Some((port, _)), None) => Ok(Some((Ipv4Addr::UNSPECIFIED, *port).into())),
         (Some((port, _)), Some(address)) => {
             let host = address.value.trim_start_matches('[').trim_end_matches(']');
             let ip = outside.resolve(host).ok_or_else(|| {
@@ -212,24 +231,17 @@ pub(super) fn listener(
                     "write an address of this machine, or a name that resolves to one",
                 )
             })?;
-            Ok(Some((SocketAddr::new(ip, *port), false)))
+            Ok(Some(SocketAddr::new(ip, *port)))
         }
     }
 }
 
-fn resolve_client_port(draft: &mut Draft, outside: &dyn Outside) -> Result<(), ConfigError> {
-    if let Some((address, is_any)) =
-        listener(&draft.client_port, &draft.client_port_address, "clientPort=2181", outside)?
-    {
-        draft.config.client.client_addr = Some(address);
-        draft.config.client.client_addr_is_any = is_any;
-    }
+fn warn_without_client_port(draft: &mut Draft) {
     let has_port = draft.client_port.is_some() || draft.secure_client_port.is_some();
     if !has_port && draft.member_settings.is_empty() && draft.dynamic_config_file.is_none() && draft.failed.is_empty() {
         let place = whole_file(draft).unwrap_or(Place::BuiltIn);
         draft.warn(&place, "clientPort is not set, so no client can connect; add clientPort=2181");
     }
-    Ok(())
 }
 
 /// Derives the session timeout bounds (-1 means unset), the extra jute buffer size and the allowed four-letter words.

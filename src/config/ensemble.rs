@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use ringkeeper_zab::{LineError, LineOrigin, ServerLine};
+use ringkeeper_wire::base::PeerAddress;
+use ringkeeper_zab::{LineError, LineOrigin, MemberAddress, ServerLine};
 
 use super::error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
 use super::value;
@@ -30,22 +31,6 @@ impl Role {
     }
 }
 
-/// A host as written (name, IPv4, or IPv6 without brackets) and a port. The name is resolved only when the server
-/// connects or binds (RT-87).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostPort {
-    pub host: String,
-    pub port: u16,
-}
-
-/// One address of a member, with its quorum port and its election port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberAddress {
-    pub host: String,
-    pub quorum_port: u16,
-    pub election_port: u16,
-}
-
 /// One `server.N` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
@@ -54,9 +39,9 @@ pub struct Member {
     pub addresses: Vec<MemberAddress>,
     pub role: Role,
     /// Client listener named on the line.
-    pub client: Option<HostPort>,
+    pub client: Option<PeerAddress>,
     /// TLS client listener named on the line.
-    pub secure_client: Option<HostPort>,
+    pub secure_client: Option<PeerAddress>,
     pub place: Place,
 }
 
@@ -113,7 +98,7 @@ pub struct MemberLines {
 }
 
 const SERVER_FORM: &str =
-    "write server.N=host:quorumPort:electionPort[:participant|observer][;[clientHost:]clientPort]";
+    "write server.N=host:quorumPort:electionPort[:participant|observer][;[clientHost:]clientPort[;[tlsHost:]tlsPort]]";
 
 impl MemberLines {
     /// Parses a `server`, `group` or `weight` line. Returns `false` for any other key.
@@ -235,18 +220,12 @@ pub(super) fn version_of_file_name(name: &str) -> Option<i64> {
 fn parse_member(id: i64, text: &str, multi_address: bool, place: &Place) -> Result<Member, ConfigError> {
     let line = ServerLine::parse(text, LineOrigin::File { multi_address })
         .map_err(|error| bad_line(&format!("server.{id}"), text, &error, place))?;
-    let address = |ringkeeper_zab::MemberAddress { host, quorum_port, election_port }| MemberAddress {
-        host,
-        quorum_port,
-        election_port,
-    };
-    let listener = |(host, port): (&str, u16)| HostPort { host: host.to_owned(), port };
     Ok(Member {
         id,
-        addresses: line.addresses.into_iter().map(address).collect(),
+        addresses: line.addresses,
         role: if line.observer { Role::Observer } else { Role::Participant },
-        client: line.client.map(listener),
-        secure_client: line.secure_client.map(listener),
+        client: line.client,
+        secure_client: line.secure_client,
         place: place.clone(),
     })
 }
@@ -345,16 +324,16 @@ mod tests {
 
         let full = member("h:1:2:OBSERVER;c:2181;s:2281");
         assert_eq!(full.role, Role::Observer);
-        assert_eq!(full.client, Some(HostPort { host: "c".into(), port: 2181 }));
-        assert_eq!(full.secure_client, Some(HostPort { host: "s".into(), port: 2281 }));
+        assert_eq!(full.client, Some(PeerAddress { host: "c".into(), port: 2181 }));
+        assert_eq!(full.secure_client, Some(PeerAddress { host: "s".into(), port: 2281 }));
 
-        assert_eq!(member("h:1:2;2181").client, Some(HostPort { host: "0.0.0.0".into(), port: 2181 }));
+        assert_eq!(member("h:1:2;2181").client, Some(PeerAddress { host: "0.0.0.0".into(), port: 2181 }));
         let secure_only = member("h:1:2;;2281");
         assert_eq!((secure_only.client, secure_only.secure_client.map(|at| at.port)), (None, Some(2281)));
 
         let v6 = member("[2001:db8::1]:2888:3888;[::]:2181");
         assert_eq!(v6.addresses[0].host, "2001:db8::1");
-        assert_eq!(v6.client, Some(HostPort { host: "::".into(), port: 2181 }));
+        assert_eq!(v6.client, Some(PeerAddress { host: "::".into(), port: 2181 }));
 
         assert_eq!(member("a:1:2:observer|b:3:4:observer").addresses.len(), 2);
     }

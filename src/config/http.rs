@@ -145,7 +145,7 @@ pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult 
 }
 
 fn address(port: u16, host: &Option<Setting>, outside: &dyn Outside) -> Result<SocketAddr, ConfigError> {
-    Ok(listener(&Some((port, Place::BuiltIn)), host, "", outside)?.expect("a port was given").0)
+    Ok(listener(&Some((port, Place::BuiltIn)), host, "", outside)?.expect("a port was given"))
 }
 
 fn admin(draft: &Draft, outside: &dyn Outside) -> Result<HttpPort, ConfigError> {

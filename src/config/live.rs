@@ -85,9 +85,11 @@ impl Config {
             keys.into_iter().filter(|key| self.differs(new, key)).partition(|key| is_live(key));
         // Do not report the keys that a reconfig rewrites by itself.
         let had_wildcard = self.ensemble.as_ref().is_some_and(|ensemble| ensemble.own.has_wildcard());
+        let lists_tls_port = new.ensemble.as_ref().is_some_and(|ensemble| ensemble.own.secure_client.is_some());
         let is_rewritten = |key| {
             super::rewrite::names_members(key)
-                || ["clientPort", "clientPortAddress"].contains(&key)
+                || super::rewrite::PLAIN_PORT_KEYS.contains(&key)
+                || lists_tls_port && super::rewrite::TLS_PORT_KEYS.contains(&key)
                 || had_wildcard && key == super::rewrite::LISTEN_ON_ALL_IPS_KEY
         };
         waiting.retain(|key| !(self.quorum.reconfig_enabled && is_rewritten(*key)));

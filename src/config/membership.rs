@@ -1,10 +1,10 @@
 //! Determines this server's id and its ensemble from `myid`, the server.N lines and the dynamic configuration files.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use ringkeeper_wire::base::saved;
+use ringkeeper_wire::base::{PeerAddress, saved};
 use ringkeeper_zab::{View, Views};
 
 use super::assemble::{Outside, place_of, whole_file};
@@ -67,7 +67,8 @@ fn take_kept_lists(draft: &mut Draft, outside: &dyn Outside) -> Result<Option<Vi
     // Version 0 is the list of zoo.cfg itself.
     if lists.views.active.version > 0 {
         config.quorum.quorum_listen_on_all_ips |= had_wildcard;
-        // As in a rewritten zoo.cfg, the client port of the server's own line replaces `clientPort`.
+        // As in a rewritten zoo.cfg, the ports of the server's own line replace those of the settings.
+        config.client.secure.addr.take_if(|_| lists.own.secure_client.is_some());
         config.client.client_addr.take_if(|_| lists.own.client.is_some());
         draft.own_line = Some(Setting::new(rewrite::OWN_LINE, lists.own.to_text(), place.clone()));
         draft.members = ensemble::MemberLines::default();
@@ -115,7 +116,7 @@ fn resolve_ensemble(
         .map_err(|error| ConfigError { place: error.place.or(place.clone()), ..error })?;
     let own = own_member(draft, &lines)?;
     if let Some(own) = &own {
-        adopt_own_client_address(draft, own, outside)?;
+        adopt_own_client_ports(draft, own, version, outside)?;
     }
     if !is_ensemble {
         return Ok(());
@@ -157,6 +158,11 @@ fn resolve_ensemble(
             format!("peerType does not match server.{my_id}, which is {role}; the server line takes precedence"),
         );
     }
+    // As in Apache, any member's TLS port makes `x509` a known scheme, because the leader checks all ACLs.
+    draft.config.auth.x509_enabled |= lines.members.values().any(|member| member.secure_client.is_some());
+    let secure = &mut draft.config.client.secure;
+    secure.stands_by =
+        draft.config.quorum.reconfig_enabled && !secure.is_on() && secure.tls.key_store.location.is_some();
     draft.config.ensemble = Some(EnsembleConfig {
         my_id,
         own,
@@ -201,7 +207,7 @@ fn gather_members(
 ) -> Result<i64, ConfigError> {
     let multi_address = draft.config.quorum.multi_address_enabled;
     let Some(dynamic_file) = draft.dynamic_config_file.clone() else {
-        for setting in std::mem::take(&mut draft.member_settings) {
+        for setting in &draft.member_settings {
             line_errors.extend(draft.members.take(&setting.key, &setting.value, multi_address, &setting.place).err());
         }
         return Ok(0);
@@ -224,38 +230,53 @@ fn gather_members(
     Ok(ensemble::version_of_file_name(&dynamic_file.value).unwrap_or(0))
 }
 
-/// The client address on this server's own line wins, but must not contradict zoo.cfg (CF-86).
-fn adopt_own_client_address(
+/// Takes the client ports from this server's own line.
+fn adopt_own_client_ports(
     draft: &mut Draft,
     own: &ensemble::Member,
+    version: i64,
     outside: &dyn Outside,
 ) -> Result<(), ConfigError> {
-    // Operators sometimes write the TLS port in the position of the plaintext port. Ignore it there.
-    let tls_port = draft.config.client.secure.addr.map(|at| at.port()).filter(|port| *port != 0);
-    let Some(listed) = own.client.as_ref().filter(|listed| Some(listed.port) != tls_port) else { return Ok(()) };
+    let client = &mut draft.config.client;
+    // Operators sometimes write `secureClientPort` in the position of the plaintext port. Ignore it there.
+    let tls_port = client.secure.addr.map(|at| at.port()).filter(|port| *port != 0 && own.secure_client.is_none());
+    if let Some(listed) = own.client.as_ref().filter(|listed| Some(listed.port) != tls_port) {
+        client.client_addr = Some(listed_address(own, listed, "clientPort", client.client_addr, outside)?);
+    }
+    let Some(listed) = &own.secure_client else { return Ok(()) };
+    if client.secure.tls.key_store.location.is_none() {
+        let problem =
+            format!("server.{} has the TLS port {}, but ssl.keyStore.location is not set", own.id, listed.port);
+        let remedy = "set it, or take the port out of the line";
+        // A list with a version comes from a reconfig, which must not keep a member from starting.
+        if version > 0 {
+            draft.warn(&own.place, format!("{problem}, so that port stays closed; {remedy} [RK3209]"));
+            return Ok(());
+        }
+        draft.config.refusals.push(ConfigError::new(ConfigErrorKind::Missing, own.place.clone(), problem, remedy));
+    }
+    client.secure.addr = Some(listed_address(own, listed, "secureClientPort", client.secure.addr, outside)?);
+    Ok(())
+}
+
+/// The address on this server's own line wins, but must not contradict the one `configured` by `key` (CF-86).
+fn listed_address(
+    own: &ensemble::Member,
+    listed: &PeerAddress,
+    key: &str,
+    configured: Option<SocketAddr>,
+    outside: &dyn Outside,
+) -> Result<SocketAddr, ConfigError> {
     let ip = outside.resolve(&listed.host).ok_or_else(|| {
         let problem =
             format!("server.{}: the client host {} {}", own.id, listed.host, outside.why_unresolved(&listed.host));
         ConfigError::new(ConfigErrorKind::Value, own.place.clone(), problem, "write an address of this machine")
     })?;
     let address = SocketAddr::new(ip, listed.port);
-    if let Some(configured) = draft.config.client.client_addr {
-        let agrees =
-            if configured.ip().is_unspecified() { configured.port() == address.port() } else { configured == address };
-        if !agrees {
-            let problem = format!(
-                "server.{} says clients connect to {address}, but clientPort and clientPortAddress say {configured}",
-                own.id
-            );
-            return Err(ConfigError::new(
-                ConfigErrorKind::Contradiction,
-                own.place.clone(),
-                problem,
-                "make them agree, or remove clientPort",
-            ));
-        }
-    }
-    draft.config.client.client_addr = Some(address);
-    draft.config.client.client_addr_is_any = ip == IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-    Ok(())
+    let agrees = |at: &SocketAddr| at.port() == address.port() && (at.ip().is_unspecified() || at.ip() == ip);
+    let Some(configured) = configured.filter(|at| !agrees(at)) else { return Ok(address) };
+    let problem =
+        format!("server.{} says clients connect to {address}, but {key} and {key}Address say {configured}", own.id);
+    let remedy = format!("make them agree, or remove {key}");
+    Err(ConfigError::new(ConfigErrorKind::Contradiction, own.place.clone(), problem, remedy))
 }

@@ -25,9 +25,8 @@ use super::login::LoginSection;
 pub struct ClientConfig {
     /// Where plain clients connect; port 0 asks the kernel for one. `None`: no plain listener (CF-20).
     pub client_addr: Option<SocketAddr>,
-    /// True when no address was configured, so "every interface" is meant: IPv4 as `client_addr` says, and IPv6 too
-    /// where the machine has it (Java binds dual-stack).
-    pub client_addr_is_any: bool,
+    /// `java.net.preferIPv4Stack`: no port of this server takes `0.0.0.0` to include IPv6.
+    pub prefers_ipv4: bool,
     /// Listen backlog in connections; `None` = the platform's (Java's own default is 50).
     pub listen_backlog: Option<u32>,
     /// SO_KEEPALIVE on accepted sockets (CF-183).
@@ -85,8 +84,8 @@ pub struct ClientConfig {
 pub struct SecureConfig {
     /// The port for TLS alone. `None`: there is none.
     pub addr: Option<SocketAddr>,
-    /// As `ClientConfig::client_addr_is_any`.
-    pub addr_is_any: bool,
+    /// No port has TLS, but a reconfig may add one, and the settings would allow that.
+    pub stands_by: bool,
     /// The plain port takes TLS too (TL-06).
     pub unified: bool,
     pub tls: tls::Settings,
@@ -110,7 +109,7 @@ impl Default for ClientConfig {
     fn default() -> Self {
         ClientConfig {
             client_addr: None,
-            client_addr_is_any: false,
+            prefers_ipv4: false,
             listen_backlog: None,
             slow_request_ms: Some(500),
             refuses_oversized_writes: false,

@@ -13,12 +13,16 @@ fn listeners(draft: &Draft) -> Vec<Listener> {
     let config = &draft.config;
     let of = |key: &str, at: SocketAddr| (key.to_owned(), place_of(draft, key), Some(at.ip()), at.port());
     let own = config.ensemble.as_ref().map(|it| &it.own);
-    let mut all =
-        Vec::from_iter(config.client.client_addr.map(|at| match own.filter(|_| draft.client_port.is_none()) {
-            Some(own) => (format!("the client port of server.{}", own.id), own.place.clone(), Some(at.ip()), at.port()),
-            None => of("clientPort", at),
+    let mut all = Vec::new();
+    for (key, setting, name, address) in [
+        ("clientPort", &draft.client_port, "client", config.client.client_addr),
+        ("secureClientPort", &draft.secure_client_port, "TLS", config.client.secure.addr),
+    ] {
+        all.extend(address.map(|at| match own.filter(|_| setting.is_none()) {
+            Some(own) => (format!("the {name} port of server.{}", own.id), own.place.clone(), Some(at.ip()), at.port()),
+            None => of(key, at),
         }));
-    all.extend(config.client.secure.addr.map(|at| of("secureClientPort", at)));
+    }
     let http = config.http.admin.iter().chain(&config.http.metrics);
     // The server starts even if an optional HTTP port cannot be bound, so such a port is not a conflict.
     all.extend(http.filter(|port| port.is_required).map(|port| of(port.key, port.address)));

@@ -17,6 +17,10 @@ pub(crate) const OWN_LINE: &str = "ringkeeper.ownLine";
 /// addresses.
 pub(crate) const LISTEN_ON_ALL_IPS_KEY: &str = "quorumListenOnAllIPs";
 
+/// The settings that a port in this server's own line replaces.
+pub(crate) const PLAIN_PORT_KEYS: [&str; 2] = ["clientPort", "clientPortAddress"];
+pub(crate) const TLS_PORT_KEYS: [&str; 2] = ["secureClientPort", "secureClientPortAddress"];
+
 /// Adds `quorumListenOnAllIPs=true` to `before`, the contents of zoo.cfg.
 pub fn listening_everywhere(before: &[u8]) -> Vec<u8> {
     properties::replace_settings(before, |key| key == LISTEN_ON_ALL_IPS_KEY, &[(LISTEN_ON_ALL_IPS_KEY, "true")])
@@ -47,10 +51,12 @@ pub fn names_members(key: &str) -> bool {
 }
 
 /// Returns the new zoo.cfg, given its old contents `before`. Sets `dynamicConfigFile` to `dynamic`, and removes the
-/// member lines. Also removes the client port if this server's own server.N line (`lists.own`) has one.
+/// member lines. Also removes each client port that this server's own server.N line (`lists.own`) has.
 pub fn static_file(before: &[u8], dynamic: &Path, lists: &Lists) -> Vec<u8> {
     let is_replaced = |key: &str| {
-        names_members(key) || lists.own.client.is_some() && ["clientPort", "clientPortAddress"].contains(&key)
+        names_members(key)
+            || lists.own.client.is_some() && PLAIN_PORT_KEYS.contains(&key)
+            || lists.own.secure_client.is_some() && TLS_PORT_KEYS.contains(&key)
     };
     let (own, dynamic) = (lists.own.to_text(), dynamic.to_string_lossy());
     let mut settings = vec![("dynamicConfigFile", &*dynamic)];
@@ -80,5 +86,16 @@ mod tests {
              dynamicConfigFile=/\\u00e9/zoo.cfg.dynamic.1a\n"
         );
         assert_eq!(static_file(&after, &dynamic, &lists), after);
+    }
+
+    #[test]
+    fn a_port_in_the_own_line_replaces_only_its_own_settings() {
+        let (plain, tls) = ("clientPort=8\nclientPortAddress=a\n", "secureClientPort=9\nsecureClientPortAddress=a\n");
+        for (end, kept) in [(";8", tls), (";;9", plain), (";8;9", "")] {
+            let line = format!("server.1=a:1:2{end}");
+            let lists = Lists { views: View::parse(&line).unwrap().into(), own: Member::parse(&line).unwrap() };
+            let after = static_file(format!("{plain}{tls}").as_bytes(), Path::new("d"), &lists);
+            assert_eq!(String::from_utf8_lossy(&after), format!("{kept}dynamicConfigFile=d\n"));
+        }
     }
 }

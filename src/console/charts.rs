@@ -289,11 +289,11 @@ pub(super) fn clock() -> i64 {
 
 impl Pulse {
     pub(crate) fn of(console: &Console, replica: &ReplicaReport) -> Pulse {
-        let ports = &console.control.config.client;
+        let [plain, tls] = replica.host.client_ports();
         Pulse {
             sync_ms: locked(&console.state.samples.points).iter().rev().find_map(|point| point.sync_ms),
             clock: clock(),
-            client_port: ports.client_addr.or(ports.secure.addr).map_or(0, |address| address.port()),
+            client_port: plain.or(tls).unwrap_or(0),
             zxid: Some(replica.last_zxid.to_string()),
             uptime_ms: Some(replica.uptime_ms),
             runs: Vec::new(),

@@ -61,7 +61,7 @@ impl Console {
     }
 
     pub(super) async fn peer_options(&self) -> Result<Arc<PeerOptions>, Failure> {
-        let config = self.control.config.clone();
+        let (config, has_plain_port) = (self.control.config.clone(), self.control.has_plain_port().await?);
         let open = aside(move || {
             // If the stores are unusable for outgoing connections, try plaintext. The error then shows that TLS is
             // required.
@@ -76,7 +76,7 @@ impl Console {
             };
             Ok(PeerOptions {
                 opened: Instant::now(),
-                client: options(config.client.client_addr.is_none().then_some(&config.client.secure.tls))?,
+                client: options((!has_plain_port).then_some(&config.client.secure.tls))?,
                 admin: options(config.http.admin.as_ref().and_then(|admin| admin.tls.as_ref()))?,
             })
         });

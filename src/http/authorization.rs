@@ -12,7 +12,6 @@ use ringkeeper_state::mail::{Audited, Outcome, SurveyKind};
 use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_state::tree::auth::{digest_ids, sasl_ids, x509_ids};
 use ringkeeper_wire::base::Id;
-use ringkeeper_zab::View;
 
 use super::access::CallerAccess;
 use super::origin::{self, FORWARDED_FOR};
@@ -51,19 +50,13 @@ impl Control {
         Err(Failure::new(StatusCode::FORBIDDEN, why))
     }
 
-    /// Whether the plaintext client port is open now. A reconfig may have closed it since the start.
-    async fn has_plain_port(&self) -> Result<bool, Failure> {
-        let ports = &self.config.client;
-        // Usually the configuration from startup gives the answer. The exception is a member that has both a plaintext
-        // and a TLS port, and whose `server.N` line names its client port. A reconfig can close its plaintext port, by
-        // removing that port from the line or replacing it with the TLS port. So look at the current line.
-        let is_in_line = self.config.ensemble.as_ref().is_some_and(|it| it.own.client.is_some());
-        let (Some(_), Some(tls), true) = (ports.client_addr, ports.secure.addr, is_in_line) else {
-            return Ok(ports.client_addr.is_some());
-        };
-        let report = self.machines.survey(SurveyKind::Host).await?;
-        let own_line = report.replica.member.as_ref().and_then(|it| View::parse(&it.view).ok()?.members.remove(&it.me));
-        Ok(own_line.is_none_or(|line| line.client_socket().is_some_and(|(_, port)| port != tls.port())))
+    /// Whether the plaintext client port is open now. A reconfig may have opened or closed it since the start.
+    pub async fn has_plain_port(&self) -> Result<bool, Failure> {
+        if !self.config.quorum.reconfig_enabled {
+            return Ok(self.config.client.client_addr.is_some());
+        }
+        let [plain, _] = self.machines.survey(SurveyKind::Host).await?.replica.host.client_ports();
+        Ok(plain.is_some())
     }
 
     /// Whether the admin port verifies certificates with the same trust store and revocation lists as the client port.

@@ -36,7 +36,7 @@ pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Resu
     let member = report.replica.member.as_ref();
     let ports = admin_ports(config, &report.replica).into_iter();
     let members = ports.map(|(id, admin)| json!({ "id": id.0, "admin": admin.to_string() }));
-    let client_ports = config.client.client_addr.iter().chain(&config.client.secure.addr).map(|at| at.port());
+    let client_ports = report.replica.host.client_ports().into_iter().flatten();
     Ok(Json(json!({
         "id": member.map(|it| it.me.0),
         "ensemble": identity.map(|id| id.to_string()),

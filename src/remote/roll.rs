@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ringkeeper_wire::base::{PeerAddress, ServerId, Zxid};
 use ringkeeper_zab::{Member, View};
 
-use ringkeeper_client::{Answer, at_once, parse_address};
+use ringkeeper_client::{Answer, at_once};
 
 /// A learner is in sync if it reaches the leader's zxid within this time.
 const LAG_MAX: Duration = Duration::from_secs(1);
@@ -115,11 +115,12 @@ pub fn certificate_problems(srvr: &str) -> impl Iterator<Item = &str> {
 
 /// Derives a member's client address from its `server.N` line.
 ///
-/// The line can name only a plaintext port. So `usual_port` is used with TLS, and if the line has no client port. If
-/// the line has no client host, or `0.0.0.0`, the host of the quorum address is used.
+/// `usual_port` is used if the line has no port for this protocol. If the line has no client host, or `0.0.0.0`, the
+/// host of the quorum address is used.
 pub fn client_address(member: &Member, usual_port: u16, is_tls: bool) -> PeerAddress {
-    let configured = member.client.as_deref().and_then(|text| parse_address(text, usual_port).ok());
-    let port = configured.as_ref().filter(|_| !is_tls).map_or(usual_port, |address| address.port);
-    let host = configured.map(|it| it.host).filter(|host| !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()));
+    let listed = member.client_for(is_tls);
+    let port = listed.map_or(usual_port, |address| address.port);
+    let host = listed.or(member.client.as_ref()).map(|it| it.host.clone());
+    let host = host.filter(|host| !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()));
     PeerAddress { host: host.unwrap_or_else(|| member.addresses[0].host.clone()), port }
 }

@@ -125,6 +125,8 @@ pub(crate) struct Model {
     /// Whether the first leader assigns a version to the initial list of servers, without a transaction. The model
     /// cannot follow that, so clients do not read `/zookeeper/config` in such a run.
     pub leader_versions_config: bool,
+    /// Whether a member acts like release 0.8.0, which drops the TLS ports of a list of servers.
+    pub has_older_member: bool,
 }
 
 impl Model {
@@ -138,6 +140,7 @@ impl Model {
             triggers: Vec::new(),
             quotas: false,
             leader_versions_config: false,
+            has_older_member: false,
         };
         let open = Rc::new(vec![Acl { perms: Perms::ALL, id: ringkeeper_wire::base::Id::new("world", "anyone") }]);
         let read_only =

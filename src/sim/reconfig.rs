@@ -37,6 +37,8 @@ pub(crate) fn check(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<
     let expected = format!("{}\nversion={zxid:x}", expected.into_values().collect::<Vec<_>>().join("\n"));
     // A list needs two voters, and an incremental change is not allowed with hierarchical quorums.
     let is_bad = voters(&expected).count_ones() < 2 || members.is_none() && before.contains("group.");
+    let has_tls_port = |text: &str| text.lines().any(|line| line.matches(';').count() == 2);
+    let is_bad = is_bad || model.has_older_member && has_tls_port(&expected) && !has_tls_port(&before);
     let is_stale = *version != -1 && *version != node.mzxid;
     let is_right = match txn {
         // The model cannot know whether another reconfig was still in progress. It checks only that the list was last

@@ -13,7 +13,7 @@ pub const fn mark(_name: &'static str) -> bool {
 }
 
 #[cfg(feature = "testing")]
-pub use recorded::{is_reached, mark, record, switch_off};
+pub use recorded::{is_reached, mark, record, switch_off, switch_on};
 
 #[cfg(feature = "testing")]
 mod recorded {
@@ -36,6 +36,11 @@ mod recorded {
     /// Disables this branch for the rest of the current [`record`] call, to simulate members that lack it.
     pub fn switch_off(name: &'static str) {
         OFF.with_borrow_mut(|off| off.push(name));
+    }
+
+    /// Undoes [`switch_off`].
+    pub fn switch_on(name: &'static str) {
+        OFF.with_borrow_mut(|off| off.retain(|it| *it != name));
     }
 
     pub fn is_reached(name: &str) -> bool {

@@ -52,5 +52,6 @@ pub use learners::{LearnerIdentity, LearnerLimits, LearnerReport, Learners, Mast
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
 pub use unidentified::link_to_evict;
+pub use view::client_ports::ClientPorts;
 pub use view::line::{LineError, LineOrigin, ServerLine};
 pub use view::{Lists, Member, MemberAddress, View, Views};

@@ -76,7 +76,7 @@ use ringkeeper_state::tree::auth::DigestAlg;
 fn a_minimal_file_gives_the_defaults() {
     let config = good("");
     assert_eq!(config.client.client_addr.unwrap().to_string(), "0.0.0.0:2181");
-    assert!(config.client.client_addr_is_any);
+    assert!(!config.client.prefers_ipv4);
     assert_eq!(
         (config.client.tick_time_ms, config.client.min_session_timeout_ms, config.client.max_session_timeout_ms),
         (3000, 6000, 60_000)
@@ -1135,4 +1135,72 @@ fn segments_are_capped_and_a_size_in_bytes_gets_a_warning() {
     }
     let warnings = good("preAllocSize=67108864").warnings;
     assert!(warnings.iter().any(|it| it.text.contains("64 GiB") && it.text.contains("preAllocSize=65536,")));
+}
+
+/// Member 1, whose line ends with `ports`. With a `version`, the list is in a dynamic file.
+fn member_with_ports(ports: &str, settings: &str, version: Option<u8>) -> Result<Config, ConfigError> {
+    let lines = format!("server.1=a:1:2{ports}\nserver.2=b:1:2\nserver.3=c:1:2\n");
+    let dynamic = format!("/c/zoo.cfg.dynamic.{}", version.unwrap_or(0));
+    let list = if version.is_some() { format!("dynamicConfigFile={dynamic}") } else { lines.clone() };
+    let text = format!("dataDir=/d\ninitLimit=10\nsyncLimit=5\n{settings}\n{list}");
+    let config = World::default().with("/c/zoo.cfg", &text).with(&dynamic, &lines).with("/d/myid", "1").load()?;
+    config.startable().map(|()| config)
+}
+
+const KEY_STORE: &str = "ssl.keyStore.location=/c/key.pem\n";
+
+#[test]
+fn a_server_line_names_the_tls_port() {
+    for (ports, settings, expected) in [
+        (";2181;2281", "", [Some("0.0.0.0:2181"), Some("0.0.0.0:2281")]),
+        (";;localhost:2281", "", [None, Some("127.0.0.1:2281")]),
+        (";;localhost:2281", "clientPort=2181\nsecureClientPort=2281", [Some("0.0.0.0:2181"), Some("127.0.0.1:2281")]),
+        (";10.0.0.1:7;10.0.0.2:7", "secureClientPort=7", [Some("10.0.0.1:7"), Some("10.0.0.2:7")]),
+        (";2281", "secureClientPort=2281", [None, Some("0.0.0.0:2281")]),
+    ] {
+        let config = member_with_ports(ports, &format!("{KEY_STORE}{settings}"), None).unwrap();
+        let found = [config.client.client_addr, config.client.secure.addr];
+        assert_eq!(found, expected.map(|at| at.map(|at| at.parse().unwrap())), "{ports}");
+        assert!(config.auth.x509_enabled && warnings(&config).is_empty(), "{ports}");
+    }
+    for (ports, settings, part) in [
+        (";;2281", "secureClientPort=2282", "but secureClientPort and secureClientPortAddress say 0.0.0.0:2282"),
+        (";;2281", "secureClientPort=2281\nsecureClientPortAddress=localhost", "say 127.0.0.1:2281"),
+        (";2281;2281", "", "the client port of server.1 and the TLS port of server.1 are both 2281"),
+        (";;2281", "clientPort=2281", "clientPort and the TLS port of server.1 are both 2281"),
+        (";;nowhere:2281", "", "nowhere cannot be resolved"),
+        (";;2281", "ssl.ocsp=true", "ssl.ocsp"),
+        (";;2281", "ssl.clientAuth=maybe", "ssl.clientAuth"),
+    ] {
+        let error = member_with_ports(ports, &format!("{KEY_STORE}{settings}"), None).unwrap_err().to_string();
+        assert!(error.contains(part), "{ports} {settings}: {error}");
+    }
+}
+
+#[test]
+fn a_tls_port_without_a_key_store_stops_the_start_unless_a_reconfig_has_listed_it() {
+    let problem = "server.1 has the TLS port 2281, but ssl.keyStore.location is not set";
+    assert!(member_with_ports(";2181;2281", "", None).unwrap_err().to_string().contains(problem));
+    let config = member_with_ports(";2181;2281", "", Some(7)).unwrap();
+    assert!(!config.client.secure.is_on() && warnings(&config)[0].contains(problem));
+}
+
+#[test]
+fn a_reconfig_may_open_a_tls_port_only_if_every_tls_setting_would_be_honoured() {
+    let stands_by = |settings: &str| member_with_ports(";2181", settings, None).unwrap().client.secure.stands_by;
+    assert!(stands_by(&format!("{KEY_STORE}reconfigEnabled=true")));
+    assert!(!stands_by(KEY_STORE) && !stands_by("reconfigEnabled=true"));
+    for fault in ["ssl.ocsp=true", "ssl.crl=true", "ssl.clientAuth=maybe", "ssl.context.supplier.class=Mine"] {
+        assert!(!stands_by(&format!("{KEY_STORE}reconfigEnabled=true\n{fault}")), "{fault}");
+    }
+}
+
+#[test]
+fn every_source_of_flags_can_prefer_ipv4() {
+    const FLAG: &str = "-Djava.net.preferIPv4Stack=true";
+    let world = || World::default().with("/c/zoo.cfg", BASE);
+    let in_script = world().with("/c/java.env", &format!("SERVER_JVMFLAGS={FLAG}"));
+    for world in [world().variable_is("JVMFLAGS", FLAG), world().variable_is("JAVA_TOOL_OPTIONS", FLAG), in_script] {
+        assert!(world.load().unwrap().client.prefers_ipv4);
+    }
 }

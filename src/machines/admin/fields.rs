@@ -223,7 +223,7 @@ pub fn voting_view(report: &Report) -> Value {
         let fields = json!({
             "server_addresses": address_strings(&voter.quorum_addresses()),
             "election_addresses": address_strings(&voter.election_addresses()),
-            "client_address": voter.client.as_deref().unwrap_or_default(),
+            "client_address": voter.client.as_ref().map(PeerAddress::to_string).unwrap_or_default(),
             "learner_type": "participant",
         });
         (voter.id.to_string(), fields)
@@ -239,7 +239,7 @@ pub fn zab_state(report: &Report) -> Value {
         "is_leader": member.leading.is_some(),
         "quorum_address": own.map(|own| multiple_addresses_json(&own.quorum_addresses())),
         "election_address": own.map(|own| multiple_addresses_json(&own.election_addresses())),
-        "client_address": own.and_then(|own| own.client.as_ref()),
+        "client_address": own.and_then(|own| own.client.as_ref()).map(PeerAddress::to_string),
         "voting": view.is_voter(member.me),
         "last_zxid": zxid.to_string(),
         "zab_epoch": zxid.epoch(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringkeeper_wire::base::{PeerAddress, ServerId, limits};
-use ringkeeper_zab::{ElectionSettings, LearnerLimits, Member, MeshSettings, Timing, View};
+use ringkeeper_zab::{ClientPorts, ElectionSettings, LearnerLimits, Member, MeshSettings, Timing, View};
 
 use super::Replica;
 
@@ -70,6 +70,8 @@ pub struct ReconfigSettings {
     pub voters_min: usize,
     /// This server's `server.N` line, from the last list that included this server.
     pub own: Member,
+    /// The client ports that result from that line and zoo.cfg.
+    pub client_ports: ClientPorts,
     /// A pending list that arrived with NEWLEADER and is in no transaction (`zoo.cfg.dynamic.next`).
     pub offered: Option<Arc<View>>,
 }

@@ -27,7 +27,6 @@ use ringkeeper_sys::socket::has_ended;
 use ringkeeper_wire::base::{Instant, Now, limits};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
-use socket2::{Domain, Protocol, Socket, Type};
 
 use super::sockets;
 use crate::executor::engine::{Interest, Poller, Timer};
@@ -94,16 +93,14 @@ pub(crate) enum TlsMode {
     Either,
 }
 
-/// SO_KEEPALIVE.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum KeepAlive {
-    On,
-    Off,
-}
-
-impl From<bool> for KeepAlive {
-    fn from(is_on: bool) -> KeepAlive {
-        if is_on { KeepAlive::On } else { KeepAlive::Off }
+impl TlsMode {
+    /// A port with this protocol, for the log.
+    pub(crate) fn describe(self, address: SocketAddr) -> String {
+        match self {
+            TlsMode::Plain => address.to_string(),
+            TlsMode::Tls => format!("{address} (TLS)"),
+            TlsMode::Either => format!("{address} (plain and TLS)"),
+        }
     }
 }
 
@@ -161,8 +158,8 @@ pub(crate) type ShardRoute = Route<Arrival>;
 /// Accepts connections for all shards. Runs on the core of the first shard.
 pub(crate) struct Acceptor {
     listeners: Vec<ClientListener>,
-    /// Delivers a new listener when a reconfiguration moves the client port. The TLS-only port does not move.
-    rebound: Rebound<ClientListener>,
+    /// Delivers the changes when a reconfiguration opens, moves or closes a client port.
+    rebound: Rebound,
     routes: Vec<ShardRoute>,
     loads: Vec<Arc<Load>>,
     admission: Arc<dyn Admission>,
@@ -223,36 +220,10 @@ const RETRY_MS: u64 = 10;
 /// The least time between two log lines about refused connections, in milliseconds.
 const WARNING_INTERVAL_MS: u64 = 1_000;
 
-/// Binds a port. `backlog` is as in `listen(2)`; the kernel limits it to net.core.somaxconn.
-///
-/// Accepted connections inherit the options of the listening socket (tcp(7), socket(7)) at the moment of the TCP
-/// handshake. The kernel shakes hands as soon as the socket listens, long before the server has read its data. So all
-/// options are set before that.
-pub(crate) fn listen(address: SocketAddr, backlog: i32, keepalive: KeepAlive) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    if address.is_ipv6() {
-        // As with Java's sockets, `::` accepts IPv4, too.
-        socket.set_only_v6(false)?;
-    }
-    // Each reply is written at once. To wait for more bytes for the same segment would only delay the client.
-    socket.set_tcp_nodelay(true)?;
-    socket.set_keepalive(keepalive == KeepAlive::On)?;
-    socket.bind(&address.into())?;
-    socket.listen(backlog)?;
-    socket.set_nonblocking(true)?;
-    Ok(socket.into())
-}
-
-/// Whether this machine has IPv6.
-pub(crate) fn ipv6_exists() -> bool {
-    TcpListener::bind((std::net::Ipv6Addr::LOCALHOST, 0)).is_ok()
-}
-
 impl Acceptor {
     /// `descriptors`: how many file descriptors this process may have.
     pub(crate) fn new(
-        (listeners, rebound): (Vec<ClientListener>, Rebound<ClientListener>),
+        (listeners, rebound): (Vec<ClientListener>, Rebound),
         routes: Vec<ShardRoute>,
         loads: Vec<Arc<Load>>,
         admission: Arc<dyn Admission>,
@@ -295,19 +266,19 @@ impl Acceptor {
         poller.register(&self.retry_timer, token, Interest::Read)
     }
 
-    /// Takes a listener that was bound in place of the old one.
+    /// Takes the listeners that were bound in place of the old ones.
     pub(crate) fn take_new_listeners(&mut self, poller: &Poller, token: u64) {
         let mut rebound = Vec::new();
         self.rebound.take(&mut rebound);
-        let Some(listeners) = rebound.pop() else { return };
-        if let Err(error) =
-            listeners.iter().try_for_each(|(listener, _)| poller.register(listener, token, Interest::Read))
-        {
-            tracing::error!(code = "RK7001", %error, "cannot poll the new client port; restart this server");
+        for (listener, tls_mode) in rebound {
+            self.listeners.retain(|(_, other)| *other != tls_mode);
+            let Some(listener) = listener else { continue };
+            if let Err(error) = poller.register(&listener, token, Interest::Read) {
+                tracing::error!(code = "RK7001", %error, "cannot poll the new client port; restart this server");
+            }
+            self.listeners.push((listener, tls_mode));
+            self.may_have_connections = true;
         }
-        self.listeners.retain(|(_, tls_mode)| *tls_mode == TlsMode::Tls);
-        self.listeners.extend(listeners);
-        self.may_have_connections = true;
     }
 
     /// The poller has reported the token.

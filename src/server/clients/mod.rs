@@ -7,7 +7,7 @@
 //! | `waiting_room.rs` | which TLS handshake or Kerberos login begins next |
 //! | `keyring.rs` | keys and certificates, reloaded when their files change |
 //!
-//! The ports for members and for HTTP are also bound by `accept::listen`, and also use a `Keyring`.
+//! The ports for members and for HTTP also use a `Keyring`.
 //!
 //! This module only moves bytes. The shard parses requests, tracks sessions and decides when to close a connection.
 

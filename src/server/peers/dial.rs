@@ -22,8 +22,8 @@ use super::link::Conn;
 use super::resolve::LookupFor;
 use super::transport::Transport;
 use super::{Link, LinkEvent, LinkState, Peers, TokenOwner, dialling, routes, token, warn_throttled};
-use crate::clients::accept::KeepAlive;
 use crate::executor::engine::{Interest, Poller};
+use crate::listen::KeepAlive;
 
 /// An outgoing connection that is being opened.
 pub(super) struct Dial {

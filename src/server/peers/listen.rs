@@ -1,13 +1,13 @@
 //! Binding the election port and the quorum port when the server starts.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_zab::Member;
 
 use super::resolve;
-use crate::clients::accept::{KeepAlive, ipv6_exists, listen};
+use crate::listen::{IpStack, KeepAlive};
 
 /// One address of this member.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -75,6 +75,7 @@ const LOGGED_EVERY: u32 = 10;
 /// `pause` waits [`RETRY_PAUSE_MS`] and returns whether to continue.
 pub(crate) fn bind_all(
     wanted: &[PeerListen],
+    stack: IpStack,
     attempts: u32,
     mut pause: impl FnMut() -> bool,
 ) -> Result<Vec<(PeerPort, TcpListener)>, BindError> {
@@ -82,7 +83,7 @@ pub(crate) fn bind_all(
     for listen in wanted {
         let mut tried = 0;
         loop {
-            match bind(listen) {
+            match bind(listen, stack) {
                 Ok(listeners) => break bound.extend(listeners.into_iter().map(|listener| (listen.port, listener))),
                 Err(error) => {
                     tried += 1;
@@ -108,7 +109,6 @@ impl PeerListen {
     pub(super) fn addresses(&self, lookup: impl Fn(&str) -> io::Result<Vec<IpAddr>>) -> io::Result<Vec<SocketAddr>> {
         let ips = match &self.host {
             Some(host) => lookup(host).map_err(|error| io::Error::new(io::ErrorKind::AddrNotAvailable, error))?,
-            None if ipv6_exists() => vec![Ipv6Addr::UNSPECIFIED.into()],
             None => vec![Ipv4Addr::UNSPECIFIED.into()],
         };
         Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, self.number)).collect())
@@ -116,7 +116,7 @@ impl PeerListen {
 }
 
 /// Every address of the name that this machine has: members may know us by any of them.
-fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
+fn bind(wanted: &PeerListen, stack: IpStack) -> io::Result<Vec<TcpListener>> {
     let addresses = wanted.addresses(resolve::system)?;
     let mut bound: Vec<TcpListener> = Vec::new();
     let mut not_local = None;
@@ -126,7 +126,7 @@ fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
         {
             address.set_port(first.local_addr()?.port());
         }
-        match listen(address, BACKLOG, KeepAlive::Off) {
+        match stack.listen(address, BACKLOG, KeepAlive::Off) {
             Ok(listener) => bound.push(listener),
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => not_local = Some(error),
             Err(error) => return Err(error),
@@ -151,18 +151,18 @@ mod tests {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let number = holder.local_addr().unwrap().port();
         let mut pauses = 0;
-        let failed = bind_all(&[at(number)], 3, || {
+        let failed = bind_all(&[at(number)], IpStack::Ipv4, 3, || {
             pauses += 1;
             true
         });
         let Err(BindError::Failed(Unbound { error, listen })) = failed else { panic!("{failed:?}") };
         assert_eq!((error.kind(), listen.number, pauses), (io::ErrorKind::AddrInUse, number, 2));
 
-        let interrupted = bind_all(&[at(number)], 0, || false);
+        let interrupted = bind_all(&[at(number)], IpStack::Ipv4, 0, || false);
         assert!(matches!(interrupted, Err(BindError::Interrupted)), "{interrupted:?}");
 
         let mut holder = Some(holder);
-        let bound = bind_all(&[at(number), at(0)], 0, || {
+        let bound = bind_all(&[at(number), at(0)], IpStack::Ipv4, 0, || {
             holder = None;
             true
         })
@@ -174,12 +174,12 @@ mod tests {
     #[test]
     fn a_name_is_bound_at_every_address_it_has_here() {
         let everywhere = PeerListen { port: PeerPort::Quorum, host: None, number: 0 };
-        let bound = bind_all(&[everywhere], 1, || true).unwrap();
+        let bound = bind_all(&[everywhere], IpStack::Ipv4, 1, || true).unwrap();
         let port = bound[0].1.local_addr().unwrap().port();
         std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
 
         let name = PeerListen { port: PeerPort::Quorum, host: Some("localhost".to_owned()), number: 0 };
-        let bound = bind_all(&[name], 1, || true).unwrap();
+        let bound = bind_all(&[name], IpStack::Ipv4, 1, || true).unwrap();
         let port = bound[0].1.local_addr().unwrap().port();
         std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
         assert!(bound.iter().all(|(_, listener)| listener.local_addr().unwrap().port() == port));

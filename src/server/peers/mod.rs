@@ -55,7 +55,7 @@ pub use listen::PeerListen;
 pub(crate) use listen::{BindError, PeerPorts, RETRY_PAUSE_MS, Unbound, bind_all};
 pub(crate) use local_users::LocalUsers;
 use oracle::Oracle;
-pub(crate) use rebind::{RebindSetup, Rebinder, Rebound};
+pub(crate) use rebind::{ClientOptions, RebindSetup, Rebinder, Rebound};
 use receiver::PeerReceiver;
 use resolve::Resolver;
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
@@ -65,10 +65,10 @@ pub(crate) use sasl::SaslGuard;
 pub(crate) use tickets::MemberTickets;
 pub(crate) use tls::{PeerTlsSettings, TlsHandshaker};
 
-use crate::clients::accept::KeepAlive;
 use crate::clients::sockets::reset_on_close;
 use crate::disk::epochs::{EpochWriter, NotPersisted, Persist};
 use crate::executor::engine::{Interest, Poller, Ready};
+use crate::listen::KeepAlive;
 
 /// The sockets of this member's links. Runs on the replication core.
 pub(crate) struct Peers {

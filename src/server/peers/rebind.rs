@@ -3,11 +3,11 @@
 //!
 //! Ports that were removed from the line close at once, because another member on this host may need them. After a DNS
 //! change, the old listener closes only when the new address is bound. One thread handles the ports for members, and
-//! another the client port.
+//! another the client ports.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -15,18 +15,20 @@ use std::time::Duration;
 
 use ringkeeper_config::ensemble::out_of_reach;
 use ringkeeper_machines::replica::{Lists, PeerPort};
-use ringkeeper_zab::Member;
+use ringkeeper_wire::base::PeerAddress;
+use ringkeeper_zab::{ClientPorts, Member};
 
 use super::listen::{BACKLOG, PeerPorts};
 use super::resolve::Lookup;
 use super::unauthenticated::MembershipKeys;
 use super::{Listener, Peers, TokenOwner};
-use crate::clients::accept::{ClientListener, KeepAlive, TlsMode, ipv6_exists, listen};
+use crate::clients::accept::TlsMode;
 use crate::disk::dynamic_config::ZooCfg;
 use crate::disk::epochs::Persist;
 use crate::executor::engine::Poller;
 use crate::executor::helper::News;
 use crate::executor::wake::Wake;
+use crate::listen::{IpStack, KeepAlive};
 
 /// The pause between two attempts to bind the ports of a new line.
 const BIND_RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -50,14 +52,22 @@ pub(crate) struct RebindSetup {
     /// The hosts of all members.
     pub hosts: Vec<String>,
     pub ports: PeerPorts,
-    /// The current port for clients, and its TLS mode.
-    pub client: (Option<SocketAddr>, TlsMode),
-    /// `secureClientPort`, which no line moves.
-    pub(crate) tls_port: Option<u16>,
+    pub client_ports: ClientPorts,
+    /// The plaintext port and the TLS port at startup: the address, if the port is open, and the protocol.
+    pub clients: [(Option<SocketAddr>, TlsMode); 2],
 }
 
-/// Passes replacement listeners to the acceptor of clients. An empty list only closes the old listener.
-pub(crate) type Rebound<T> = Arc<News<Vec<T>>>;
+/// How the ports for clients are opened.
+#[derive(Clone, Copy)]
+pub(crate) struct ClientOptions {
+    pub backlog: i32,
+    pub keepalive: KeepAlive,
+    /// The shards have the keys for TLS.
+    pub has_keys: bool,
+}
+
+/// Tells the acceptor of clients to replace its listener for a protocol. `None` only closes the old listener.
+pub(crate) type Rebound = Arc<News<(Option<TcpListener>, TlsMode)>>;
 
 enum Change {
     Opened(PeerPort, TcpListener),
@@ -73,26 +83,25 @@ pub(crate) struct Rebinder {
     /// The addresses of this member's line, as far as they are known.
     pub(super) addresses: Vec<IpAddr>,
     for_members: Sender<Member>,
-    /// `None`: the port for clients never moves.
+    /// `None`: the ports for clients never move.
     for_clients: Option<Sender<Member>>,
     changes: Arc<News<Change>>,
 }
 
 impl Rebinder {
-    /// `bound`: the listeners for members now. `client_listeners`: the acceptor's queue. `options`: backlog and
-    /// keepalive, as in [`listen`].
+    /// `bound`: the listeners for members now. `client_listeners`: the acceptor's queue.
     ///
     /// Errors: a thread cannot be started.
     pub(crate) fn start(
         setup: RebindSetup,
         bound: &[(PeerPort, TcpListener)],
-        options: (i32, KeepAlive),
-        client_listeners: Rebound<ClientListener>,
+        stack: IpStack,
+        options: ClientOptions,
+        client_listeners: Rebound,
         executor: Arc<Wake>,
         lookup: Lookup,
     ) -> io::Result<Rebinder> {
-        let RebindSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client: (client, tls_mode), tls_port } =
-            setup;
+        let RebindSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client_ports, clients } = setup;
         let zoo_cfg = (!path.as_os_str().is_empty()).then_some(ZooCfg { path, had_wildcard });
         let bound = bound.iter().map(|(port, it)| Ok((*port, it.local_addr()?))).collect::<io::Result<Vec<_>>>()?;
         // Until the first lookup, assume that a host name has the addresses that are bound now.
@@ -102,15 +111,27 @@ impl Rebinder {
         let changes = Arc::new(News::new(executor));
         let (resolved, sender) = (BTreeMap::new(), changes.clone());
         let mut members =
-            MemberPorts { ports, hosts, bound, resolved, lookup, changes: sender, loopback_only_lookups: 0 };
-        let mut clients = ClientPort { bound: client, tls_port, tls_mode, options, lookup, client_listeners };
+            MemberPorts { ports, stack, hosts, bound, resolved, lookup, changes: sender, loopback_only_lookups: 0 };
         let for_members = spawn_rebind_thread(own.clone(), move |own, is_reconfigured| {
             members.update_listeners(own, is_reconfigured)
         })?;
-        // The client port can move only by a reconfiguration, or if it is bound to a host name.
-        let may_move =
-            zoo_cfg.is_some() || own.client_socket().is_some_and(|(host, _)| host.parse::<IpAddr>().is_err());
-        let update_listeners = move |own: &Member, is_reconfigured| clients.update_listeners(own, is_reconfigured);
+        // A client port can move only by a reconfiguration, or if it is bound to a host name.
+        let may_move = zoo_cfg.is_some() || own.client.iter().chain(&own.secure_client).any(has_host_name);
+        let [mut plain, mut tls] = clients.map(|(bound, tls_mode)| {
+            let acceptor = client_listeners.clone();
+            ClientPort { bound, is_moving: false, tls_mode, stack, options, lookup, acceptor }
+        });
+        let (mut wanted, mut line) = (client_ports, own.clone());
+        let update_listeners = move |own: &Member, _| {
+            let before = wanted.clone();
+            if *own != line {
+                wanted.follow(&std::mem::replace(&mut line, own.clone()), own);
+            }
+            plain.is_moving |= wanted.plain != before.plain;
+            tls.is_moving |= wanted.tls != before.tls;
+            // Try both, because each port may be waiting for the other's old address.
+            plain.update_listener(wanted.plain.as_ref()).and(tls.update_listener(wanted.tls.as_ref()))
+        };
         let for_clients = may_move.then(|| spawn_rebind_thread(own.clone(), update_listeners)).transpose()?;
         Ok(Rebinder { zoo_cfg, own, addresses, for_members, for_clients, changes })
     }
@@ -123,6 +144,7 @@ impl Rebinder {
 /// The listeners for members, as their thread knows them.
 struct MemberPorts {
     ports: PeerPorts,
+    stack: IpStack,
     hosts: Vec<String>,
     bound: Vec<(PeerPort, SocketAddr)>,
     /// The last addresses of each own host.
@@ -139,8 +161,10 @@ impl MemberPorts {
         self.look_up(own);
         let known = |host: &str| self.resolved.get(host).cloned().ok_or(io::Error::other("the name has no address"));
         let wanted: Vec<_> = self.ports.of(own).iter().map(|it| (it.port, it.addresses(known))).collect();
-        let all_wanted: Vec<_> =
-            wanted.iter().flat_map(|(port, ats)| ats.iter().flatten().map(|at| (*port, *at))).collect();
+        let all_wanted: Vec<_> = wanted
+            .iter()
+            .flat_map(|(port, ats)| ats.iter().flatten().map(|at| (*port, self.stack.widen(*at))))
+            .collect();
         if is_reconfigured {
             self.close_all_but(&all_wanted);
         }
@@ -177,14 +201,15 @@ impl MemberPorts {
     fn open(&mut self, port: PeerPort, addresses: &[SocketAddr]) -> io::Result<()> {
         let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
         for at in addresses {
-            if !self.bound.contains(&(port, *at)) {
-                match listen(*at, BACKLOG, KeepAlive::Off) {
+            let bound = self.stack.widen(*at);
+            if !self.bound.contains(&(port, bound)) {
+                match self.stack.listen(*at, BACKLOG, KeepAlive::Off) {
                     Ok(listener) => self.changes.send([Change::Opened(port, listener)]),
                     Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => continue,
                     Err(error) => return Err(error),
                 }
-                tracing::info!("listening for members on {at} ({port})");
-                self.bound.push((port, *at));
+                tracing::info!("listening for members on {bound} ({port})");
+                self.bound.push((port, bound));
             }
             outcome = Ok(());
         }
@@ -202,48 +227,65 @@ impl MemberPorts {
     }
 }
 
-/// The client listener that this member's `server.N` line names.
+/// The listener for plaintext clients, or the one for TLS.
 struct ClientPort {
     bound: Option<SocketAddr>,
-    tls_port: Option<u16>,
+    /// A reconfiguration has changed this port, and the listener does not match yet.
+    is_moving: bool,
     tls_mode: TlsMode,
-    options: (i32, KeepAlive),
+    stack: IpStack,
+    options: ClientOptions,
     lookup: Lookup,
-    client_listeners: Rebound<ClientListener>,
+    acceptor: Rebound,
+}
+
+fn has_host_name(at: &PeerAddress) -> bool {
+    at.host.parse::<IpAddr>().is_err()
 }
 
 impl ClientPort {
-    /// Makes the client listener match this member's line `own`. Unless the line `is_reconfigured`, only a DNS change
-    /// moves it.
-    fn update_listeners(&mut self, own: &Member, is_reconfigured: bool) -> io::Result<()> {
-        let Some((host, port)) = own.client_socket().filter(|(_, port)| Some(*port) != self.tls_port) else {
-            // The line no longer has a plaintext port. Close that port only if there is a TLS port, as ZooKeeper does.
-            if let Some(at) = self.bound.take_if(|_| is_reconfigured && self.tls_port.is_some()) {
-                self.client_listeners.send([Vec::new()]);
-                tracing::info!("no longer listening for clients on {at}");
+    /// Makes the listener match `wanted`. Unless it `is_moving`, only a DNS change moves it.
+    fn update_listener(&mut self, wanted: Option<&PeerAddress>) -> io::Result<()> {
+        match wanted {
+            None => self.close(),
+            Some(at) if self.is_moving && self.tls_mode == TlsMode::Tls && !self.options.has_keys => tracing::error!(
+                code = "RK3209",
+                "the TLS port {} of this server's line stays closed, because the server has started without a usable \
+                 ssl.keyStore.location or with a faulty ssl setting; correct that, and restart the server",
+                at.port
+            ),
+            Some(at) if self.is_moving => self.listen(&(self.lookup)(&at.host)?, at.port)?,
+            Some(at) if has_host_name(at) && self.bound.is_some_and(|bound| bound.port() == at.port) => {
+                self.listen(&(self.lookup)(&at.host).unwrap_or_default(), at.port)?;
             }
-            return Ok(());
-        };
-        let may_move = host.parse::<IpAddr>().is_err() && self.bound.is_some_and(|at| at.port() == port);
-        let addresses = match is_reconfigured {
-            true => (self.lookup)(host)?,
-            false if may_move => (self.lookup)(host).unwrap_or_default(),
-            false => return Ok(()),
-        };
+            Some(_) => {}
+        }
+        self.is_moving = false;
+        Ok(())
+    }
+
+    /// Listens at one of a host's `addresses`.
+    fn listen(&mut self, addresses: &[IpAddr], port: u16) -> io::Result<()> {
         if self.bound.is_some_and(|at| at.port() == port && addresses.contains(&at.ip())) {
             return Ok(());
         }
-        let Some(ip) = addresses.into_iter().min_by_key(|ip| ip.is_ipv6()) else { return Ok(()) };
-        if is_reconfigured {
-            self.bound = None;
-            self.client_listeners.send([Vec::new()]);
+        let Some(ip) = addresses.iter().min_by_key(|ip| ip.is_ipv6()) else { return Ok(()) };
+        if self.is_moving {
+            self.close();
         }
-        let bind_ip = if ip.is_unspecified() && ipv6_exists() { Ipv6Addr::UNSPECIFIED.into() } else { ip };
-        let listener = listen(SocketAddr::new(bind_ip, port), self.options.0, self.options.1)?;
-        self.client_listeners.send([vec![(listener, self.tls_mode)]]);
-        self.bound = Some(SocketAddr::new(ip, port));
-        tracing::info!("listening for clients on {}", SocketAddr::new(ip, port));
+        let at = SocketAddr::new(*ip, port);
+        let listener = self.stack.listen(at, self.options.backlog, self.options.keepalive)?;
+        self.acceptor.send([(Some(listener), self.tls_mode)]);
+        self.bound = Some(at);
+        tracing::info!("listening for clients on {}", self.tls_mode.describe(at));
         Ok(())
+    }
+
+    fn close(&mut self) {
+        if let Some(at) = self.bound.take() {
+            self.acceptor.send([(None, self.tls_mode)]);
+            tracing::info!("no longer listening for clients on {}", self.tls_mode.describe(at));
+        }
     }
 }
 
@@ -311,7 +353,8 @@ impl Peers {
         if old_line.addresses != own.addresses {
             let _ = for_members.send(own.clone());
         }
-        if let Some(for_clients) = for_clients.as_ref().filter(|_| old_line.client != own.client) {
+        let has_new_ports = old_line.client != own.client || old_line.secure_client != own.secure_client;
+        if let Some(for_clients) = for_clients.as_ref().filter(|_| has_new_ports) {
             let _ = for_clients.send(own.clone());
         }
         self.epochs.submit(Persist::Lists(zoo_cfg.clone(), lists));

@@ -18,6 +18,7 @@ use ringkeeper_wire::base::{PeerAddress, limits};
 use super::*;
 use crate::disk::epochs;
 use crate::executor::wake::Wake;
+use crate::listen::IpStack;
 use crate::peers::PeerReceiver;
 
 /// The timeout of every wait. It is long, so that only a hang fails a test on a busy machine.
@@ -135,7 +136,8 @@ impl Member {
 
     pub(super) fn with_tls(callers: Allowlist, handshaker: Option<TlsHandshaker>) -> Member {
         let listener = |port| PeerListen { port, host: Some("127.0.0.1".to_owned()), number: 0 };
-        let listeners = bind_all(&[listener(PeerPort::Election), listener(PeerPort::Quorum)], 1, || false).unwrap();
+        let listeners =
+            bind_all(&[listener(PeerPort::Election), listener(PeerPort::Quorum)], IpStack::Ipv4, 1, || false).unwrap();
         let election = listeners[0].1.local_addr().unwrap();
         let resolver = resolve::start(Wake::new().unwrap(), names).unwrap();
         let folder = tempfile::tempdir().unwrap();

@@ -43,7 +43,8 @@ impl Peers {
             while self.listeners[index].pending && count < ACCEPTS_PER_TURN {
                 let Listener { port, listener, .. } = &self.listeners[index];
                 match listener.accept() {
-                    Ok((stream, from)) => {
+                    Ok((stream, mut from)) => {
+                        from.set_ip(from.ip().to_canonical());
                         count += 1;
                         let verdict = self.allowlist.on_incoming(stream, from, *port, now.mono, &self.resolver);
                         verdict.into_iter().for_each(|verdict| self.on_verdict(verdict, replica, poller, now, out));

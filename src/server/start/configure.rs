@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::io::{self, Read};
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ringkeeper_auth::sasl::Mechanism;
@@ -22,7 +21,7 @@ use ringkeeper_wire::base::{Instant, Now, Zxid};
 use super::affinity::Placer;
 use super::certificates::Certificates;
 use super::directories::{DataError, DirectoryState};
-use super::ensemble::peer_setup;
+use super::ensemble::{client_listeners, peer_setup};
 use super::host::{Gauge, Host, user_name};
 use super::log::Log;
 use super::reload::{Reloader, Source};
@@ -30,7 +29,7 @@ use super::serve::{Booted, ServeError, Setup, serve};
 use super::settings::{auth_rules, peer_output_bytes_max, replica_settings, shard_settings};
 use super::signals::StopSignals;
 use super::{history, http, logins};
-use crate::clients::accept::{ConnectionLimits, TlsMode, ipv6_exists};
+use crate::clients::accept::ConnectionLimits;
 use crate::clients::keyring::Keyring;
 use crate::clients::sockets::HandshakeRules;
 use crate::disk::audit_log::AuditLog;
@@ -39,6 +38,7 @@ use crate::disk::files::DataDirs;
 use crate::disk::room::SpaceMeter;
 use crate::disk::{dynamic_config, epochs, identity};
 use crate::executor::placement::Place;
+use crate::listen::IpStack;
 
 /// Runs a standalone server or a member until it is told to stop. The configuration must have been validated, and the
 /// placement must fit this machine.
@@ -76,6 +76,7 @@ fn boot_and_serve(
     let (shard_count, placer) = (placement.shard_count() as u16, reloader.placer.clone());
     let secure = &config.client.secure;
     let clients_keys = secure.is_on().then(|| open_keyring(&secure.tls)).transpose()?;
+    let clients_keys = clients_keys.or_else(|| secure.stands_by.then(|| open_spare_keyring(&secure.tls))?);
     let members_keys = config.members_tls().map(open_keyring).transpose()?;
     let kerberos = open_logins(config)?;
     let peers = peer_setup(config, members_keys.clone());
@@ -174,7 +175,9 @@ fn plain_setup(config: &Config, places: Vec<Place>) -> Setup {
     Setup {
         spin_micros: places.iter().map(|_| Arc::default()).collect(),
         places,
-        listen: addresses(config),
+        listen: Vec::from_iter(client_listeners(config).into_iter().filter_map(|(at, mode)| Some((at?, mode)))),
+        stack: IpStack::of(config),
+        shows_as_written: ["clientPortAddress", "secureClientPortAddress"].map(|key| config.is_set(key)),
         keyring: None,
         kerberos: None,
         backlog: config.client.listen_backlog.map_or(DEFAULT_BACKLOG, |backlog| backlog as i32),
@@ -260,6 +263,13 @@ fn open_keyring(tls: &tls::Settings) -> Result<Arc<Keyring>, ServeError> {
     Keyring::open(tls).map(Arc::new).map_err(ServeError::Tls)
 }
 
+/// The keys for a TLS port that a reconfig may add. No port needs them yet, so the server starts without them too.
+fn open_spare_keyring(tls: &tls::Settings) -> Option<Arc<Keyring>> {
+    let warn =
+        |error: &ServeError| tracing::warn!(code = "RK3209", %error, "a reconfig could not open a TLS port here");
+    open_keyring(tls).inspect_err(warn).ok()
+}
+
 /// ZK: FileTxnSnapLog refuses a directory that is missing where it may not create one.
 fn require_directories(config: &Config) -> Result<(), ServeError> {
     let journal = &config.journal;
@@ -280,21 +290,6 @@ fn require_directories(config: &Config) -> Result<(), ServeError> {
 
 /// Enough for a burst of clients that reconnect at once; Java's own default of 50 makes them time out.
 const DEFAULT_BACKLOG: i32 = 1024;
-
-/// The client addresses to bind. A wildcard address is bound dual-stack if IPv6 is available, as in Apache.
-fn addresses(config: &Config) -> Vec<(SocketAddr, TlsMode)> {
-    let (client, secure) = (&config.client, &config.client.secure);
-    let plain = if secure.unified { TlsMode::Either } else { TlsMode::Plain };
-    let ports =
-        [(client.client_addr, client.client_addr_is_any, plain), (secure.addr, secure.addr_is_any, TlsMode::Tls)];
-    let wildcard = IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED);
-    let bound = |(address, is_any, tls_mode): (Option<SocketAddr>, bool, TlsMode)| {
-        let address = address?;
-        let ip = if is_any && ipv6_exists() { wildcard } else { address.ip() };
-        Some((SocketAddr::new(ip, address.port()), tls_mode))
-    };
-    ports.into_iter().filter_map(bound).collect()
-}
 
 /// Makes the files outside the data durable on which a restart depends, such as zoo.cfg, `myid`, the lists of servers
 /// and the secrets. They may be on a file system that the server cannot sync, so a failure does not stop it.

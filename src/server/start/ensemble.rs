@@ -1,12 +1,12 @@
 //! Translates a member's configuration into the settings for its replica and for its connections to other members.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringkeeper_config::ensemble::HostPort;
 use ringkeeper_config::{Config, EnsembleConfig, Role};
 use ringkeeper_machines::replica::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
-use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
+use ringkeeper_zab::{ClientPorts, ElectionSettings, Member, View};
 
 use super::serve::PeerSetup;
 use crate::clients::accept::TlsMode;
@@ -34,6 +34,7 @@ pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
             // The fewest voters that a reconfiguration may leave.
             voters_min: if quorum.standalone_enabled { 2 } else { 1 },
             own: member(&ensemble.own),
+            client_ports: client_ports(config, ensemble),
             // A pending list of servers, from `zoo.cfg.dynamic.next`.
             offered: ensemble.next.clone().map(Arc::new),
         }),
@@ -94,15 +95,13 @@ pub(crate) fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Opti
         // An observer serves no other observers, but a reconfiguration may make it a voter.
         for_observers: config.quorum.observer_master_port.filter(|_| !own.observer || may_change),
     };
-    let client =
-        (config.client.client_addr, if config.client.secure.unified { TlsMode::Either } else { TlsMode::Plain });
-    let tls_port = config.client.secure.addr.map(|at| at.port());
+    let (client_ports, clients) = (client_ports(config, ensemble), client_listeners(config));
     let all = ensemble.members.values().chain([&ensemble.own]);
     let hosts: Vec<String> = all.flat_map(|member| member.addresses.iter().map(|at| at.host.clone())).collect();
     let zoo_cfg = config.config_file.clone().filter(|_| may_change).unwrap_or_default();
     Some(PeerSetup {
         listen: ports.of(&own),
-        moving: Some(RebindSetup { zoo_cfg, had_wildcard, own, hosts: hosts.clone(), ports, client, tls_port }),
+        moving: Some(RebindSetup { zoo_cfg, had_wildcard, own, hosts: hosts.clone(), ports, client_ports, clients }),
         callers: Allowed { hosts, networks: config.quorum.peer_networks.clone() },
         servers: ensemble.members.values().map(member).collect(),
         bind_attempts: config.quorum.election_port_bind_retry,
@@ -121,15 +120,27 @@ pub(crate) fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Opti
     })
 }
 
+/// The plaintext port and the TLS port at startup: the address, if the server has that port, and the protocol.
+pub(super) fn client_listeners(config: &Config) -> [(Option<SocketAddr>, TlsMode); 2] {
+    let plain = if config.client.secure.unified { TlsMode::Either } else { TlsMode::Plain };
+    [(config.client.client_addr, plain), (config.client.secure.addr, TlsMode::Tls)]
+}
+
+/// The same ports, with the hosts that the member's line gives them.
+fn client_ports(config: &Config, ensemble: &EnsembleConfig) -> ClientPorts {
+    let named = |bound: Option<SocketAddr>, listed: &Option<PeerAddress>| {
+        let (ip, port) = bound.map(|at| (at.ip(), at.port()))?;
+        listed.clone().filter(|at| at.port == port).or(Some(PeerAddress { host: ip.to_string(), port }))
+    };
+    ClientPorts {
+        plain: named(config.client.client_addr, &ensemble.own.client),
+        tls: named(config.client.secure.addr, &ensemble.own.secure_client),
+    }
+}
+
 fn member(line: &ringkeeper_config::ensemble::Member) -> Member {
-    let client = |at: &HostPort| PeerAddress { host: at.host.clone(), port: at.port }.to_string();
-    let addresses = line.addresses.iter().map(|at| MemberAddress {
-        host: at.host.clone(),
-        quorum_port: at.quorum_port,
-        election_port: at.election_port,
-    });
-    let (id, observer) = (ServerId(line.id), line.role == Role::Observer);
-    Member { id, addresses: addresses.collect(), observer, client: line.client.as_ref().map(client) }
+    let ringkeeper_config::ensemble::Member { id, addresses, role, client, secure_client, .. } = line.clone();
+    Member { id: ServerId(id), addresses, observer: role == Role::Observer, client, secure_client }
 }
 
 fn view(ensemble: &EnsembleConfig) -> View {

@@ -1,7 +1,7 @@
 //! Binds the ports of the AdminServer and the Prometheus provider, loads their certificates, and starts the control
 //! thread that serves them.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use ringkeeper_config::{Config, ConsoleMode, HttpPort};
@@ -13,8 +13,8 @@ use ringkeeper_wire::base::limits;
 
 use super::certificates::Certificates;
 use super::serve::ServeError;
-use crate::clients::accept::{KeepAlive, ipv6_exists, listen};
 use crate::clients::keyring::Keyring;
+use crate::listen::{IpStack, KeepAlive};
 
 fn ports(config: &Config) -> impl Iterator<Item = (&HttpPort, Purpose)> {
     let admin = config.http.admin.iter().map(|port| (port, Purpose::Admin));
@@ -42,7 +42,7 @@ pub(super) fn start(
 ) -> Result<(), ServeError> {
     let mut listeners = Vec::new();
     for (port, purpose) in ports(config) {
-        let Some(bound) = bind(port, purpose, certificates)? else { continue };
+        let Some(bound) = bind(port, purpose, IpStack::of(config), certificates)? else { continue };
         if let (Purpose::Admin, Ok(at), true) =
             (purpose, bound.listener.local_addr(), config.console.mode != ConsoleMode::Off)
         {
@@ -59,13 +59,14 @@ pub(super) fn start(
 }
 
 /// Returns `None` if an optional port cannot be bound. The server then runs without it.
-fn bind(port: &HttpPort, purpose: Purpose, certificates: &Certificates) -> Result<Option<HttpListener>, ServeError> {
+fn bind(
+    port: &HttpPort,
+    purpose: Purpose,
+    stack: IpStack,
+    certificates: &Certificates,
+) -> Result<Option<HttpListener>, ServeError> {
     let what = if purpose == Purpose::Admin { "the AdminServer" } else { "the Prometheus provider" };
-    let mut address = port.address;
-    if address.ip() == Ipv4Addr::UNSPECIFIED && ipv6_exists() {
-        address.set_ip(Ipv6Addr::UNSPECIFIED.into());
-    }
-    let listener = match listen(address, 128, KeepAlive::On) {
+    let listener = match stack.listen(port.address, 128, KeepAlive::On) {
         Ok(listener) => listener,
         Err(error) => {
             // By default the AdminServer listens only on this host. Setting its port opens it on all addresses, as in
@@ -99,6 +100,6 @@ fn bind(port: &HttpPort, purpose: Purpose, certificates: &Certificates) -> Resul
         (true, false) => "HTTP",
         (false, _) => "HTTPS",
     };
-    tracing::info!("{what} speaks {protocols} on {}", listener.local_addr().unwrap_or(address));
+    tracing::info!("{what} speaks {protocols} on {}", listener.local_addr().unwrap_or(port.address));
     Ok(Some(HttpListener { listener, purpose, speaks_plain: port.speaks_plain, keys }))
 }

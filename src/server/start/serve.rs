@@ -23,7 +23,7 @@ use super::directories::DataError;
 use super::heap::Trimmer;
 use super::host::{Board, Host};
 use super::signals::{StopSignals, Woken};
-use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, Load, TlsMode, listen};
+use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, Load, TlsMode};
 use crate::clients::keyring::Keyring;
 use crate::clients::sockets::{ClientSockets, HandshakeRules};
 use crate::disk::audit_log::AuditLog;
@@ -45,6 +45,7 @@ use crate::executor::meter::Meter;
 use crate::executor::placement::{self, Place};
 use crate::executor::stop::{HaltReason, Phase, Stop};
 use crate::executor::wake::Wake;
+use crate::listen::IpStack;
 use crate::peers::{
     self, Allowed, Allowlist, BindError, PeerListen, PeerTlsSettings, Peers, RETRY_PAUSE_MS, TlsHandshaker, Unbound,
     bind_all,
@@ -56,7 +57,11 @@ pub(super) struct Setup {
     pub places: Vec<Place>,
     /// Client addresses, and the TLS mode of each; port 0 takes a free one.
     pub listen: Vec<(SocketAddr, TlsMode)>,
-    /// The keys for clients' TLS; `None` if no port has TLS.
+    pub stack: IpStack,
+    /// For the plaintext and the TLS port: the operator has set its address. The log then repeats that address, because
+    /// scripts wait for it.
+    pub shows_as_written: [bool; 2],
+    /// The keys for clients' TLS; `None` if no port can have TLS.
     pub keyring: Option<Arc<Keyring>>,
     /// Authenticates clients that come with Kerberos; `None` where none do.
     pub kerberos: Option<Arc<KerberosAcceptor>>,
@@ -375,7 +380,7 @@ fn abandon(stop: &Stop, threads: &[JoinHandle<()>]) {
 
 fn bind_for_clients(setup: &Setup) -> Result<Vec<ClientListener>, ServeError> {
     let bind = |&(address, tls_mode): &(SocketAddr, TlsMode)| {
-        let listener = listen(address, setup.backlog, setup.keepalive.into());
+        let listener = setup.stack.listen(address, setup.backlog, setup.keepalive.into());
         Ok((listener.map_err(|error| ServeError::Listen { address, error })?, tls_mode))
     };
     setup.listen.iter().map(bind).collect()
@@ -395,7 +400,7 @@ fn bind_for_peers(setup: &Setup, signals: &StopSignals) -> Result<Option<PeerLis
     let Some(peers) = &setup.peers else { return Ok(Some(Vec::new())) };
     let never_ready = eventfd(0, EventfdFlags::CLOEXEC).map_err(|error| ServeError::Start(error.to_string()))?;
     let pause = || matches!(signals.wait(&never_ready, Some(RETRY_PAUSE_MS)), Ok(Woken::TimedOut));
-    match bind_all(&peers.listen, peers.bind_attempts, pause) {
+    match bind_all(&peers.listen, setup.stack, peers.bind_attempts, pause) {
         Ok(peer_listeners) => {
             for (port, listener) in &peer_listeners {
                 if let Ok(address) = listener.local_addr() {
@@ -463,12 +468,11 @@ fn wait_for_executors(signals: &StopSignals, stop: &Stop) -> Result<(), ServeErr
 }
 
 fn log_banner(setup: &Setup, addresses: &[(SocketAddr, TlsMode)], backend: &IoBackend) {
-    let shown = |(address, tls_mode): &(SocketAddr, TlsMode)| match tls_mode {
-        TlsMode::Plain => address.to_string(),
-        TlsMode::Tls => format!("{address} (TLS)"),
-        TlsMode::Either => format!("{address} (plain and TLS)"),
+    let shown = |((bound, tls_mode), (written, _)): (&(SocketAddr, TlsMode), &(SocketAddr, TlsMode))| {
+        let ip = if setup.shows_as_written[usize::from(*tls_mode == TlsMode::Tls)] { written.ip() } else { bound.ip() };
+        tls_mode.describe(SocketAddr::new(ip, bound.port()))
     };
-    let addresses = addresses.iter().map(shown).collect::<Vec<_>>().join(", ");
+    let addresses = addresses.iter().zip(&setup.listen).map(shown).collect::<Vec<_>>().join(", ");
     let places = setup.places.iter().map(Place::name).collect::<Vec<_>>().join(" ");
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -496,16 +500,25 @@ type PeerListeners = Vec<(PeerPort, TcpListener)>;
 /// Starts what only a member has: connections to the others, and a reader of the journal for them.
 fn join_ensemble(
     setup: &Setup,
-    (peer_listeners, client_listeners): (PeerListeners, peers::Rebound<ClientListener>),
+    (peer_listeners, client_listeners): (PeerListeners, peers::Rebound),
     wake: &Arc<Wake>,
     dirs: &DataDirs,
     bulk: &mut BulkTasks,
 ) -> io::Result<Option<(Peers, JournalReader)>> {
-    let options = (setup.backlog, setup.keepalive.into());
+    let (backlog, keepalive, stack) = (setup.backlog, setup.keepalive.into(), setup.stack);
+    let options = peers::ClientOptions { backlog, keepalive, has_keys: setup.keyring.is_some() };
     let tickets = setup.board.tickets.get().cloned();
     let Some(setup) = &setup.peers else { return Ok(None) };
     let start = |it| {
-        peers::Rebinder::start(it, &peer_listeners, options, client_listeners, wake.clone(), peers::resolve::system)
+        peers::Rebinder::start(
+            it,
+            &peer_listeners,
+            stack,
+            options,
+            client_listeners,
+            wake.clone(),
+            peers::resolve::system,
+        )
     };
     let rebinder = setup.moving.clone().map(start).transpose()?;
     let oracle = setup.oracle.clone().map(|path| peers::oracle::start(path, wake.clone())).transpose()?;
@@ -558,7 +571,7 @@ impl Plan {
     /// get mailboxes. Also starts the helper threads and the background (`bulk`) disk tasks.
     ///
     /// `replica_at` and `shard_at[shard]` are indexes of executors. `client_listeners` brings the acceptor a new
-    /// listener when the client port moves.
+    /// listener when a client port moves.
     fn build(
         setup: &Setup,
         booted: Booted,

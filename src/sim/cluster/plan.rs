@@ -513,7 +513,7 @@ impl Plan {
         let members = self.votes.iter().enumerate().map(|(index, votes)| {
             let id = ServerId(index as i64 + 1);
             let address = MemberAddress { host: host(index), quorum_port: QUORUM_PORT, election_port: ELECTION_PORT };
-            (id, Member { id, addresses: vec![address], observer: !votes, client: None })
+            (id, Member { id, addresses: vec![address], observer: !votes, client: None, secure_client: None })
         });
         let group = |member: usize| (ServerId(member as i64 + 1), (member % GROUPS) as i64 + 1);
         let groups = if self.has_groups { self.voters().map(group).collect() } else { BTreeMap::new() };
@@ -545,6 +545,7 @@ impl Plan {
             reconfig: self.reconfigs.then(|| ReconfigSettings {
                 voters_min: 2,
                 own: defaults.own().clone(),
+                client_ports: Default::default(),
                 offered: None,
             }),
             drain_per_second: 1,

@@ -224,6 +224,11 @@ impl HostFacts {
     pub fn setting(&self, key: &str) -> &str {
         self.configuration.iter().find(|(other, _)| other == key).map_or("", |(_, value)| value)
     }
+
+    /// The plaintext client port and the TLS port, as far as the server has them. A reconfig may change both.
+    pub fn client_ports(&self) -> [Option<u16>; 2] {
+        ["clientPort", "secureClientPort"].map(|key| self.setting(key).parse().ok())
+    }
 }
 
 /// The replica's part.

@@ -53,7 +53,7 @@ enum Verb {
     },
     /// Add a new server once it is running and has caught up.
     Add {
-        /// For example 'server.4=zk4:2888:3888;2181', or 'server.4=zk4:2888:3888:observer;2181'. With TLS alone: 'server.4=zk4:2888:3888'.
+        /// For example 'server.4=zk4:2888:3888;2181', or 'server.4=zk4:2888:3888:observer;2181'. With TLS alone: 'server.4=zk4:2888:3888;;2281', or no client port.
         #[arg(value_parser = parse_line)]
         line: Member,
     },
@@ -117,7 +117,7 @@ fn parse_line(text: &str) -> Result<Member, String> {
 
 /// Checks the client port in a new `server.N` line, and returns the line to use.
 ///
-/// A server opens the port in that line without TLS. If this command uses TLS, two mistakes are caught:
+/// A server opens the port behind the first semicolon without TLS. If this command uses TLS, two mistakes are caught:
 /// - The user wrote the new server's TLS port. The port is then removed from the line.
 /// - No other line has a port, so this one would open the ensemble to plaintext clients. That needs `--open-port`.
 fn check_client_port(
@@ -128,7 +128,7 @@ fn check_client_port(
 ) -> Outcome<Member> {
     let (is_tls, usual_port) = (ensemble.options().tls.is_some(), ensemble.options().servers[0].port);
     let plain_lines = view.members.values().filter(|it| it.client.is_some()).count();
-    if line.client.is_none() && plain_lines == view.members.len() && !is_tls {
+    if !has_client_port(&line) && plain_lines == view.members.len() && !is_tls {
         return Err(refused("the client port is missing, but all other server.N lines have one").hint(LINE_SYNTAX_HINT));
     }
     if line.client.is_none() || !is_tls {
@@ -141,21 +141,37 @@ fn check_client_port(
         !matches!(Answer::of(&address, ringkeeper_client::ask(&plain, &address, "srvr")), Answer::Silent(_))
     };
     let opens_first_plain_port = plain_lines == 0 && !args.open_port;
-    if speaks_tls() && (opens_first_plain_port || !speaks_plain()) {
+    if line.secure_client.is_none() && speaks_tls() && (opens_first_plain_port || !speaks_plain()) {
         errln!(
-            "{address} is the new server's port for TLS. A server.N line can name only a plaintext port, so the \
-             server is added without a client port"
+            "{address} is the new server's port for TLS. The first port behind the semicolon is for plaintext, so \
+             the server is added without a client port"
         );
         ensemble.add_address(address);
         line.client = None;
     } else if opens_first_plain_port {
         return Err(refused(format!(
-            "this line would open port {} to clients without TLS, and no other line has such a port. Leave out the \
-             semicolon and what follows, or give --open-port",
+            "this line would open port {} to clients without TLS, and no other line has such a port. Leave out that \
+             port, or give --open-port",
             address.port
         )));
     }
     Ok(line)
+}
+
+fn has_client_port(line: &Member) -> bool {
+    line.client.is_some() || line.secure_client.is_some()
+}
+
+/// Refuses a step if the leader would commit it without the TLS ports. Release 0.10.0 deletes this.
+fn check_leader_keeps_tls_ports(step: &Change, roll: &Roll, ensemble: &EnsembleClient) -> Outcome {
+    let has_tls_ports = roll.view.members.values().chain(&step.joining).any(|it| it.secure_client.is_some());
+    let drops_them = |id: &ServerId| has_tls_ports && roll.mode(*id) == Some("leader") && ensemble.drops_tls_ports(*id);
+    match roll.view.voters().find(drops_them) {
+        Some(id) => Err(refused(format!(
+            "the leader, server {id}, runs ringkeeper 0.8, which drops the TLS ports of server.N lines; upgrade it first"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Fails if this user may not change the members, which takes write access to `/zookeeper/config`.
@@ -268,6 +284,7 @@ fn change(wanted: &Change, force: bool, ensemble: &mut EnsembleClient, mut deadl
                         return Err(refused(why));
                     }
                     NextStep::AddAsObserver(step) | NextStep::Reconfigure(step) => {
+                        check_leader_keeps_tls_ports(&step, &roll, ensemble)?;
                         (has_sent_reconfig, grace_since) = (true, None);
                         match send_reconfig(&step, wanted, &roll, ensemble) {
                             Ok(()) if !deadline.is_expired() => continue,
@@ -290,7 +307,7 @@ fn send_reconfig(step: &Change, wanted: &Change, roll: &Roll, ensemble: &mut Ens
     let (joining, leaving) = (step.joining.as_ref().map(Member::to_text), step.leaving.map(|id| id.to_string()));
     let mut request = Reconfig { joining, leaving, members: None, from_version: Some(roll.view.version) };
     // ZooKeeper accepts a line without a client port only in a non-incremental reconfig.
-    if let Some(new) = step.joining.as_ref().filter(|new| new.client.is_none()) {
+    if let Some(new) = step.joining.as_ref().filter(|new| !has_client_port(new)) {
         let staying = roll.view.members.values().filter(|it| it.id != new.id && Some(it.id) != step.leaving);
         let lines: Vec<String> = staying.chain([new]).map(Member::to_text).collect();
         request = Reconfig { joining: None, leaving: None, members: Some(lines.join(",")), ..request };
@@ -328,7 +345,8 @@ fn transient_reason(error: &Error, ensemble: &EnsembleClient) -> Outcome<String>
         Error::Refused(BadArguments) => Err(CommandError::new(
             "RK6031",
             "the leader refuses: another member already uses an address, or only one voter would be left without \
-             standaloneEnabled=false",
+             standaloneEnabled=false, or the list would get its first TLS port beside a member of Apache ZooKeeper or \
+             ringkeeper 0.8. The leader's log says which",
         )),
         _ => Err(cannot_ask(error)),
     }

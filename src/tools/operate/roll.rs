@@ -73,6 +73,12 @@ impl EnsembleClient {
         (product == APACHE).then(|| number.to_owned())
     }
 
+    /// Whether the member runs ringkeeper 0.8. Release 0.10.0 deletes this.
+    pub(crate) fn drops_tls_ports(&self, id: ServerId) -> bool {
+        let versions = self.versions.lock().expect("no holder panics");
+        versions.get(&id).map(|it| release(it)).is_some_and(|(it, number)| it != APACHE && number.starts_with("0.8."))
+    }
+
     /// The state of the server at an address, by `srvr`. It needs no session, and so no quorum.
     pub(crate) fn answer_at(&self, address: &PeerAddress) -> Answer {
         Answer::of(address, ringkeeper_client::ask(&self.options_for(address), address, "srvr"))
@@ -207,9 +213,9 @@ fn is_unique(listed: &BTreeMap<ServerId, PeerAddress>, address: &PeerAddress) ->
     listed.values().filter(|other| *other == address).count() == 1
 }
 
-/// Whether the member's `server.N` line has the port that this command needs. Such a line never has the TLS port.
+/// Whether the member's `server.N` line has the port that this command needs.
 pub(crate) fn has_exact_port(member: &Member, options: &Options) -> bool {
-    options.tls.is_none() && member.client.is_some()
+    member.client_for(options.tls.is_some()).is_some()
 }
 
 /// Finds local ports that lead to members whose listed addresses do not answer, as with `kubectl port-forward`.

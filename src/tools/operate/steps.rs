@@ -42,7 +42,7 @@ impl Change {
         let listed = self.joining.as_ref().and_then(|new| wanted.members.insert(new.id, new.clone()));
         // An existing member may change its role, but not its addresses or ports.
         if let (Some(new), Some(listed)) = (&self.joining, &listed)
-            && (new.client_socket() != listed.client_socket()
+            && ((&new.client, &new.secure_client) != (&listed.client, &listed.secure_client)
                 || !single_member_view(new)
                     .same_members(&single_member_view(&Member { observer: new.observer, ..listed.clone() })))
         {

@@ -152,13 +152,15 @@ impl Server {
     fn status(&self) -> Outcome {
         let settings = read_properties(&self.file)?;
         let host = |key: &str| settings.get(key).map_or("localhost", String::as_str);
-        let plain = settings.get("clientPort").cloned().or_else(|| self.own_client_port(&settings));
+        let listed = settings.get("clientPort").cloned().or_else(|| self.own_client_ports(&settings));
+        let mut listed = listed.iter().flat_map(|it| it.split(';')).map(|it| Some(it).filter(|it| !it.is_empty()));
+        let (plain, listed_tls) = (listed.next().flatten(), listed.next().flatten());
         if plain.is_none() {
             out("Client port not found. Looking for secureClientPort in the static config.");
         }
-        let (host, port) = match (&plain, settings.get("secureClientPort")) {
+        let (host, port) = match (plain, listed_tls.or(settings.get("secureClientPort").map(String::as_str))) {
             (Some(address), _) => address.rsplit_once(':').unwrap_or((host("clientPortAddress"), address)),
-            (None, Some(port)) => (host("secureClientPortAddress"), port.as_str()),
+            (None, Some(address)) => address.rsplit_once(':').unwrap_or((host("secureClientPortAddress"), address)),
             (None, None) => {
                 return fail("Unable to find either secure or unsecure client port in any configs. Terminating.");
             }
@@ -180,8 +182,8 @@ impl Server {
         fail("Error contacting service. It is probably not running.")
     }
 
-    /// The text after the semicolon of this member's `server.N` line.
-    fn own_client_port(&self, settings: &Properties) -> Option<String> {
+    /// The text after the first semicolon of this member's `server.N` line.
+    fn own_client_ports(&self, settings: &Properties) -> Option<String> {
         let Some(id) = self
             .data_dir()
             .ok()
@@ -192,7 +194,7 @@ impl Server {
             return None;
         };
         let port =
-            |lines: &Properties| Some(lines.get(&format!("server.{}", id.trim()))?.rsplit_once(';')?.1.to_owned());
+            |lines: &Properties| Some(lines.get(&format!("server.{}", id.trim()))?.split_once(';')?.1.to_owned());
         let found = port(settings).or_else(|| {
             out("Client port not found in static config file. Looking in dynamic config file.");
             port(&read_properties(Path::new(settings.get("dynamicConfigFile")?)).ok()?)

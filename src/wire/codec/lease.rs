@@ -5,14 +5,14 @@
 //! ZooKeeper ignores them.
 //!
 //! ```text
-//!   request = REVALIDATE data (12 bytes) | age i32 | 2 flags | identity, if any | 5 flags | priority, reached voters
+//!   request = REVALIDATE data (12 bytes) | age i32 | 2 flags | identity, if any | 5 flags | 3 bytes
 //!   answer   = REVALIDATE data (9 bytes)  | age i32 | 2 flags | identity, if any | 5 flags | ids of expiring sessions
 //! ```
 //!
 //! Each flag is one byte. The first two are `is_mixed` and `is_behind_expiry`. The other five are `logs_moves`,
 //! `has_keeper_writes`, `asks_to_lead`, `awaits_moves` and `takes_back`. `shares_touches` replaces `takes_back` in a
 //! request, and `awaits_moves` in an answer. `evicts` replaces `asks_to_lead` in an answer, and `commits_early`
-//! replaces `logs_moves` in a request.
+//! replaces `logs_moves` in a request. A request ends with `priority`, `reached_voters` and `keeps_tls_ports`.
 
 use super::peer::{Packet, PacketKind, Revalidate, Revalidated};
 use super::stamp::{Identity, Stamp};
@@ -65,6 +65,8 @@ pub struct Terms {
     /// In a request with a nonzero priority: how many other voters the learner can reach. The leader ignores the
     /// priority of a learner that reaches fewer voters than the leader does.
     pub reached_voters: u8,
+    /// In a request: the learner, and each observer that it feeds, keeps the TLS ports of a list of servers.
+    pub keeps_tls_ports: bool,
 }
 
 // The lengths of ZooKeeper's own REVALIDATE data, called `usual` below. The length also shows the direction.
@@ -117,8 +119,8 @@ impl Terms {
         let mut flags = [first, self.has_keeper_writes, third, self.awaits_moves, self.takes_back];
         flags[shares_touches_index(usual.len())] = self.shares_touches;
         data.extend(flags.map(u8::from));
-        if self.priority > 0 && usual.len() == REQUEST_BYTES {
-            data.extend([self.priority, self.reached_voters]);
+        if usual.len() == REQUEST_BYTES {
+            data.extend([self.priority, self.reached_voters, self.keeps_tls_ports.into()]);
         }
         Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
     }
@@ -137,8 +139,8 @@ impl Terms {
         let r = &mut Reader::new(data.get(usual..).filter(|_| data.starts_with(&[0; 8]))?);
         let (age_ms, is_mixed, is_behind_expiry) = (u64::try_from(r.i32().ok()?).ok()?, r.bool().ok()?, r.bool().ok()?);
         let (Stamp { identity, .. }, flags) = Stamp::split(r.rest());
-        let [priority, reached_voters] =
-            [FLAGS, FLAGS + 1].map(|at| flags.get(at).copied().filter(|_| usual == REQUEST_BYTES).unwrap_or(0));
+        let [priority, reached_voters, keeps_tls_ports] = [FLAGS, FLAGS + 1, FLAGS + 2]
+            .map(|at| flags.get(at).copied().filter(|_| usual == REQUEST_BYTES).unwrap_or(0));
         let mut flags: [bool; FLAGS] = std::array::from_fn(|at| flags.get(at) == Some(&1));
         let shares_touches = std::mem::take(&mut flags[shares_touches_index(usual)]);
         let [first, has_keeper_writes, third, awaits_moves, takes_back] = flags;
@@ -157,6 +159,7 @@ impl Terms {
             shares_touches,
             priority,
             reached_voters,
+            keeps_tls_ports: keeps_tls_ports == 1,
         })
     }
 }
@@ -175,5 +178,16 @@ mod tests {
         let plain = Revalidated::decode(&answer).unwrap();
         assert_eq!((plain.valid, Terms::of_answer(&plain.encode())), (false, None));
         assert_eq!(Terms::of_request(&[&[1], &request[1..]].concat()), None);
+    }
+
+    #[test]
+    fn a_request_of_release_0_8_0_does_not_promise_to_keep_tls_ports() {
+        let terms = Terms { priority: 1, reached_voters: 1, keeps_tls_ports: true, ..Terms::default() };
+        let request = terms.request().data.unwrap();
+        assert_eq!(Terms::of_request(&request), Some(terms));
+        // That release omits the last byte, and all three if it has no priority.
+        let without = |bytes: usize| Terms::of_request(&request[..request.len() - bytes]);
+        assert_eq!(without(1), Some(Terms { keeps_tls_ports: false, ..terms }));
+        assert_eq!(without(3), Some(Terms::default()));
     }
 }

@@ -94,9 +94,16 @@ impl Election {
     /// its view lists both of us.
     pub fn newer_view(&self, from: ServerId, notification: &Notification) -> Option<View> {
         let text = self.differing_view_text(notification).filter(|_| self.state == PeerState::Looking)?;
-        let view = View::parse(text).ok().filter(|view| view.version > self.view.version && view.check().is_ok())?;
+        let view = View::parse(text).ok().filter(|view| self.is_superseded_by(view) && view.check().is_ok())?;
         let has_both = [from, self.me].iter().all(|id| view.members.contains_key(id));
         (has_both || self.candidates.members.contains_key(&from)).then_some(view)
+    }
+
+    /// Release 0.8.0 has stored each view without its TLS ports. The complete text of that view replaces such a copy.
+    fn is_superseded_by(&self, view: &View) -> bool {
+        let has_lost_ports = || view.has_tls_ports() && !self.view.has_tls_ports() && view.same_members(&self.view);
+        let is_same = view.version > 0 && view.version == self.view.version;
+        view.version > self.view.version || is_same && has_lost_ports() && mark("a list gets its TLS ports back")
     }
 
     /// The sender's view as text, if reconfiguration is enabled and the text differs from ours and is not too long.

@@ -172,7 +172,7 @@ mod tests {
     /// Server 1 of three, leading epoch 1 with server 2 behind `LINK`.
     fn established() -> Leader {
         let (now, mut out) = (Instant(0), Vec::new());
-        let member = |id| Member { id, addresses: Vec::new(), observer: false, client: None };
+        let member = |id| Member { id, addresses: Vec::new(), observer: false, client: None, secure_client: None };
         let members = (1..=3).map(|id| (ServerId(id), member(ServerId(id)))).collect();
         let view = View { members, groups: BTreeMap::new(), weights: BTreeMap::new(), version: 0 };
         let timing = Timing { tick_ms: 1000, init_ms: 1000, sync_ms: 1000, ping_ms: 100 };

@@ -104,6 +104,7 @@ impl Leader {
     pub fn review_peers(&mut self) -> &Peers {
         for (_, link) in self.learners.iter().filter(|(_, link)| self.views.lists(link.server)) {
             self.peers.note(link.server, link.reports.ability());
+            self.peers.keeps_tls_ports.extend(link.reports.keeps_tls_ports().map(|keeps| (link.server, keeps)));
         }
         self.peers.has_met_plain_zab |= self.learners.are_mixed();
         self.peers.are_all_leased = !self.is_mixed();
@@ -113,6 +114,13 @@ impl Leader {
     /// The ability of a member when it was last seen.
     pub fn ability_of(&self, server: ServerId) -> Ability {
         self.peers.of(server)
+    }
+
+    /// A member that would drop the TLS ports of a list of servers. An absent member counts as last seen.
+    pub fn dropping_tls_ports(&mut self) -> Option<ServerId> {
+        self.review_peers();
+        let last_seen = self.peers.keeps_tls_ports.iter().find(|(id, keeps)| !**keeps && self.views.lists(**id));
+        self.learners.dropping_tls_ports().or(last_seen.map(|(id, _)| *id))
     }
 
     /// Records that a member runs Apache, although its link has not shown that.

@@ -51,6 +51,11 @@ impl Reports {
         self.terms.is_some_and(|terms| terms.awaits_moves)
     }
 
+    /// `None` until the learner asks for a lease.
+    pub(crate) fn keeps_tls_ports(&self) -> Option<bool> {
+        self.terms.map(|terms| terms.keeps_tls_ports)
+    }
+
     pub(crate) fn commits_early(&self) -> bool {
         self.terms.is_some_and(|terms| terms.commits_early)
     }
@@ -274,6 +279,12 @@ impl Learners {
     pub fn may_all_have(&self, ability: Ability) -> bool {
         !self.are_mixed()
             && !self.live().any(|(_, link)| (Ability::PlainZab..ability).contains(&link.reports.ability()))
+    }
+
+    /// A learner that has not announced that it, and its observers, keep the TLS ports of a list of servers.
+    pub fn dropping_tls_ports(&self) -> Option<ServerId> {
+        let drops = |(link, _): &(LinkId, ServerId)| self.links[link].reports.keeps_tls_ports() != Some(true);
+        self.servers().find(drops).map(|(_, server)| server)
     }
 
     pub(crate) fn has_no_voter_link(&self) -> bool {

@@ -42,6 +42,8 @@ impl Ability {
 pub struct Peers {
     /// The last known ability of each member. [`Ability::Unknown`] is never stored.
     abilities: BTreeMap<ServerId, Ability>,
+    /// What each member's last lease request to this process has said. Release 0.10.0 deletes it.
+    pub(crate) keeps_tls_ports: BTreeMap<ServerId, bool>,
     /// This process has had a quorum link to a peer with [`Ability::PlainZab`].
     pub has_met_plain_zab: bool,
     /// Every member that may be serving clients, also an absent one, is known to have leases.

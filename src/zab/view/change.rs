@@ -7,9 +7,8 @@ use std::net::IpAddr;
 use ringkeeper_wire::base::{ServerId, limits};
 use ringkeeper_wire::codec::request::ReconfigRequest;
 
-use super::line::split_host;
 use super::wildcards::is_local;
-use super::{Member, MemberAddress, View};
+use super::{Member, View};
 
 impl View {
     /// The view that results from the request, still with the old version.
@@ -34,27 +33,26 @@ impl View {
                 member.id
             ));
         }
-        next.members.values().try_for_each(|member| self.check_client_port(member))?;
+        next.members.values().try_for_each(|member| self.check_client_ports(member))?;
         next.check()?;
         // The other members receive the view as text, so make sure that they can parse it.
         View::parse(&next.to_text()).map(|_| next)
     }
 
-    /// Refuses a new or changed `server.N` line whose client port is 0, or collides with its quorum or election port.
+    /// Refuses a new or changed `server.N` line with a client port that is 0, or collides with another of its ports.
     /// Apache accepts such lines, so an unchanged line always passes.
-    fn check_client_port(&self, member: &Member) -> Result<(), String> {
-        let has_port = |at: &MemberAddress, host: &str, port| {
-            [at.quorum_port, at.election_port].contains(&port)
-                && (at.host == host || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()))
+    fn check_client_ports(&self, member: &Member) -> Result<(), String> {
+        let is_wildcard = |host: &str| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        let is_unusable = |&(host, port): &(&str, u16)| {
+            let overlaps = |it: &(&str, u16)| it.1 == port && (it.0 == host || is_wildcard(host));
+            // Each listener overlaps itself.
+            port == 0 || sockets(member).filter(overlaps).count() > 1
         };
-        match member.client_socket() {
-            _ if self.members.get(&member.id) == Some(member) => Ok(()),
-            Some((host, port)) if port == 0 || member.addresses.iter().any(|at| has_port(at, host, port)) => {
-                Err(format!(
-                    "server {} cannot have the client port {port}: it is 0, or the quorum or election port",
-                    member.id
-                ))
-            }
+        match client_sockets(member).find(is_unusable) {
+            Some((_, port)) if self.members.get(&member.id) != Some(member) => Err(format!(
+                "server {} cannot have the client port {port}: it is 0, or its line has that port twice",
+                member.id
+            )),
             _ => Ok(()),
         }
     }
@@ -72,7 +70,7 @@ impl View {
         }
         for line in items(joining) {
             let joiner = Member::parse(line)?;
-            if joiner.client.is_none() {
+            if client_sockets(&joiner).next().is_none() {
                 return Err(format!("server {} has no client port", joiner.id));
             }
             next.members.insert(joiner.id, joiner);
@@ -106,21 +104,17 @@ impl View {
     }
 }
 
-impl Member {
-    /// Host and port of the client listener, if the line names one.
-    pub fn client_socket(&self) -> Option<(&str, u16)> {
-        let (host, port) = split_host(self.client.as_deref()?)?;
-        Some((host, port.parse().ok()?))
-    }
-}
-
 fn items(list: Option<&str>) -> impl Iterator<Item = &str> {
     list.unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 fn sockets(member: &Member) -> impl Iterator<Item = (&str, u16)> {
     let peers = member.addresses.iter().flat_map(|at| [(&*at.host, at.quorum_port), (&*at.host, at.election_port)]);
-    peers.chain(member.client_socket())
+    peers.chain(client_sockets(member))
+}
+
+fn client_sockets(member: &Member) -> impl Iterator<Item = (&str, u16)> {
+    member.client.iter().chain(&member.secure_client).map(|at| (&*at.host, at.port))
 }
 
 #[cfg(test)]
@@ -169,5 +163,12 @@ mod tests {
             assert!(change(joining, "", None).is_err(), "{joining}");
         }
         assert!(change("server.1=a:1:2;outside:2", "", None).is_ok());
+        for end in [";;0", ";;2", ";9;9", ";a:9;9", ";9;a:9", ";;b:1", ";;"] {
+            assert!(change(&format!("server.1=a:1:2{end}"), "", None).is_err(), "{end}");
+        }
+        assert_eq!(
+            change("server.1=a:1:2;;9,server.2=b:1:2;x:9;y:9", "", None).unwrap(),
+            "server.1=a:1:2:participant;;0.0.0.0:9\nserver.2=b:1:2:participant;x:9;y:9\nversion=7"
+        );
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! This parser serves both configuration files and views. ZK: QuorumPeer.QuorumServer.
 
+use ringkeeper_wire::base::PeerAddress;
+
 use super::MemberAddress;
 
 /// Where a line comes from.
@@ -9,17 +11,16 @@ use super::MemberAddress;
 pub enum LineOrigin {
     /// Written by hand, so read as leniently as Java does: colons may trail, and a port may have a sign.
     File { multi_address: bool },
-    /// From a peer or a `reconfig` request. The TLS client port is ignored, because a view does not store it.
+    /// From a peer or a `reconfig` request.
     View,
 }
 
 #[derive(PartialEq, Eq, Debug)]
-pub struct ServerLine<'a> {
+pub struct ServerLine {
     pub addresses: Vec<MemberAddress>,
     pub observer: bool,
-    /// Host and port.
-    pub client: Option<(&'a str, u16)>,
-    pub secure_client: Option<(&'a str, u16)>,
+    pub client: Option<PeerAddress>,
+    pub secure_client: Option<PeerAddress>,
 }
 
 /// What is wrong, with the piece of the line that shows it.
@@ -38,16 +39,15 @@ pub enum LineError<'a> {
     ListenerPort { listener: &'a str, port: &'a str },
 }
 
-impl<'a> ServerLine<'a> {
-    pub fn parse(text: &'a str, origin: LineOrigin) -> Result<Self, LineError<'a>> {
+impl ServerLine {
+    pub fn parse(text: &str, origin: LineOrigin) -> Result<Self, LineError<'_>> {
         // Java's split drops trailing empty parts: "a;2181;" is "a;2181".
         let parts: Vec<&str> = text.trim_end_matches(';').splitn(4, ';').collect();
         if parts.len() > 3 {
             return Err(LineError::TooManyParts);
         }
         let listener = |at: usize| parts.get(at).filter(|it| !it.is_empty()).map(|it| origin.listener(it)).transpose();
-        let client = listener(1)?;
-        let secure_client = if origin == LineOrigin::View { None } else { listener(2)? };
+        let (client, secure_client) = (listener(1)?, listener(2)?);
         if origin == (LineOrigin::File { multi_address: false }) && parts[0].contains('|') {
             return Err(LineError::SeveralAddresses);
         }
@@ -87,13 +87,16 @@ impl LineOrigin {
     }
 
     /// `port` or `host:port`. A port alone listens on every address.
-    fn listener(self, listener: &str) -> Result<(&str, u16), LineError<'_>> {
+    fn listener(self, listener: &str) -> Result<PeerAddress, LineError<'_>> {
         let (host, port) = match self.fields(listener).as_deref() {
             Some(&[port]) => ("0.0.0.0", port),
             Some(&[host, port]) => (host, port),
             _ => return Err(LineError::Listener(listener)),
         };
-        Ok((host, self.port(port).ok_or(LineError::ListenerPort { listener, port })?))
+        Ok(PeerAddress {
+            host: host.to_owned(),
+            port: self.port(port).ok_or(LineError::ListenerPort { listener, port })?,
+        })
     }
 
     /// Splits at colons. A valid address has at most four fields, so any excess stays together in a fifth, which the
@@ -116,7 +119,7 @@ impl LineOrigin {
 }
 
 /// A host and the text after its colon; an IPv6 address is in brackets. `None` without a colon.
-pub(super) fn split_host(text: &str) -> Option<(&str, &str)> {
+fn split_host(text: &str) -> Option<(&str, &str)> {
     match text.strip_prefix('[') {
         Some(rest) => {
             let (host, rest) = rest.split_once(']')?;
@@ -137,7 +140,7 @@ mod tests {
             ("h:1:2:", true, false),
             ("h:1:2;2181:", true, false),
             ("h:-0:2", true, false),
-            ("h:1:2;2181;unknown", false, true),
+            ("h:1:2;2181;unknown", false, false),
             ("a:1:2|b:1:2", false, true),
             ("[::1]:1:2:", false, false),
             ("h:1:2:observer:x", false, false),

@@ -5,6 +5,7 @@
 //! `/zookeeper/config`. ZK: QuorumVerifier, QuorumPeer.QuorumServer.
 
 mod change;
+pub(crate) mod client_ports;
 pub(crate) mod line;
 mod quorum;
 mod text;
@@ -40,8 +41,10 @@ pub struct Member {
     /// At least one; several only with `multiAddress.enabled`.
     pub addresses: Vec<MemberAddress>,
     pub observer: bool,
-    /// The client listener named on the line, `host:port` as it is printed behind the `;`.
-    pub client: Option<String>,
+    /// The listener for plaintext clients, behind the first `;`.
+    pub client: Option<PeerAddress>,
+    /// The listener for TLS clients, behind the second `;`.
+    pub secure_client: Option<PeerAddress>,
 }
 
 impl Member {
@@ -55,8 +58,13 @@ impl Member {
         self.addresses.iter().map(|at| PeerAddress { host: at.host.clone(), port: at.quorum_port }).collect()
     }
 
-    /// Compares id, role and addresses, whatever their order and however an IP address is written. The client listener
-    /// is left out: two Apache servers print it differently for the same member, depending on where it was configured.
+    /// The line's listener for clients with or without TLS.
+    pub fn client_for(&self, is_tls: bool) -> Option<&PeerAddress> {
+        if is_tls { self.secure_client.as_ref() } else { self.client.as_ref() }
+    }
+
+    /// Compares id, role and addresses, whatever their order and however an IP address is written. The client ports
+    /// are left out: two Apache servers print them differently for one member, depending on where they were configured.
     fn same_as(&self, other: &Member) -> bool {
         self.id == other.id
             && self.observer == other.observer
@@ -100,6 +108,10 @@ impl View {
 
     pub fn is_hierarchical(&self) -> bool {
         !self.groups.is_empty()
+    }
+
+    pub fn has_tls_ports(&self) -> bool {
+        self.members.values().any(|member| member.secure_client.is_some())
     }
 
     /// In ascending order of id.
@@ -184,7 +196,10 @@ pub(crate) mod tests {
             let port = 2000 + *id as u16;
             let address =
                 MemberAddress { host: format!("zk{id}"), quorum_port: port, election_port: port.wrapping_add(1000) };
-            (ServerId(*id), Member { id: ServerId(*id), addresses: vec![address], observer, client: None })
+            (
+                ServerId(*id),
+                Member { id: ServerId(*id), addresses: vec![address], observer, client: None, secure_client: None },
+            )
         };
         let members =
             voters.iter().map(|id| member(id, false)).chain(observers.iter().map(|id| member(id, true))).collect();

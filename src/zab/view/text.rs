@@ -7,14 +7,13 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::base::{PeerAddress, ServerId};
 
 use super::line::{LineError, LineOrigin, ServerLine};
 use super::{Member, MemberAddress, View};
 
 impl View {
-    /// The text, without a newline at its end. The third `;` field (TLS client port) is never written, because Apache
-    /// releases up to 3.9 refuse a text that has it.
+    /// The text, without a newline at its end.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for member in self.members.values() {
@@ -99,8 +98,9 @@ fn member_text(member: &Member) -> String {
     let addresses: Vec<String> =
         addresses.iter().map(|at| format!("{}:{}:{}", bracketed(&at.host), at.quorum_port, at.election_port)).collect();
     let role = if member.observer { "observer" } else { "participant" };
-    let client = member.client.as_ref().map(|client| format!(";{client}")).unwrap_or_default();
-    format!("{}:{role}{client}", addresses.join("|"))
+    let [plain, tls] = [&member.client, &member.secure_client].map(|at| at.as_ref().map(PeerAddress::to_string));
+    let line = format!("{}:{role};{};{}", addresses.join("|"), plain.unwrap_or_default(), tls.unwrap_or_default());
+    line.trim_end_matches(';').to_owned()
 }
 
 fn bracketed(host: &str) -> String {
@@ -125,8 +125,8 @@ fn parse_member(id: ServerId, text: &str) -> Result<Member, String> {
             format!("server.{id}: {listener:?} is not [clientHost:]clientPort")
         }
     })?;
-    let client = line.client.map(|(host, port)| format!("{}:{port}", bracketed(host)));
-    Ok(Member { id, addresses: line.addresses, observer: line.observer, client })
+    let ServerLine { addresses, observer, client, secure_client } = line;
+    Ok(Member { id, addresses, observer, client, secure_client })
 }
 
 fn number(key: &str, text: &str) -> Result<i64, String> {
@@ -221,11 +221,11 @@ mod tests {
         let view = View::parse(APACHE).unwrap();
         assert_eq!(view.version, 0x1_0000_0000);
         assert_eq!(view.voters().collect::<Vec<_>>(), [ServerId(1), ServerId(2)]);
-        assert_eq!(view.members[&ServerId(2)].client.as_deref(), Some("0.0.0.0:2181"));
+        assert_eq!(view.members[&ServerId(2)].client.as_ref().unwrap().to_string(), "0.0.0.0:2181");
         let third = &view.members[&ServerId(3)];
         assert!(third.observer);
         assert_eq!(third.addresses[0].host, "2001:db8:0:0:0:0:0:3");
-        assert_eq!(third.client.as_deref(), Some("[0:0:0:0:0:0:0:0]:2181"));
+        assert_eq!(third.client.as_ref().unwrap().to_string(), "[0:0:0:0:0:0:0:0]:2181");
     }
 
     #[test]
@@ -277,11 +277,19 @@ mod tests {
     }
 
     #[test]
-    fn a_tls_client_port_is_passed_over_and_never_written() {
-        let view = View::parse("server.1=a:1:2:participant;h:2181;h:2281\nserver.2=b:1:2;;2281").unwrap();
-        assert_eq!(view.members[&ServerId(1)].client.as_deref(), Some("h:2181"));
-        assert_eq!(view.members[&ServerId(2)].client, None);
-        assert!(!view.to_text().contains("2281"));
+    fn a_tls_port_is_written_as_zookeeper_3_10_writes_it() {
+        for (end, written) in [
+            (";h:2181;h:2281", ";h:2181;h:2281"),
+            (";2181;2281", ";0.0.0.0:2181;0.0.0.0:2281"),
+            (";;2281", ";;0.0.0.0:2281"),
+            (";;[0:0:0:0:0:0:0:1]:2281", ";;[0:0:0:0:0:0:0:1]:2281"),
+            (";2181;", ";0.0.0.0:2181"),
+            (";;", ""),
+        ] {
+            let member = Member::parse(&format!("server.1=a:1:2{end}")).unwrap();
+            assert_eq!(member.to_text(), format!("server.1=a:1:2:participant{written}"));
+            assert_eq!(Member::parse(&member.to_text()), Ok(member));
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ use super::clients::Clients;
 use super::ensemble::Ensemble;
 use super::leader::learner_sync::LearnerSync;
 use super::learner::following::Following;
+use super::passwords::SharedSecret;
 use super::role::Master;
 
 /// Orders requests on an established leader: `write_path.rs`, `leader/sessions.rs`, `reconfig/request.rs`.
@@ -18,6 +19,7 @@ pub(super) struct LeadHandler<'a> {
     pub leader: &'a mut Leader,
     pub ensemble: &'a mut Ensemble,
     pub clients: &'a mut Clients,
+    pub shared_secret: Option<&'a SharedSecret>,
 }
 
 /// Forwards a learner's requests, and applies what its leader sends: `write_path.rs`, and most of `learner/`.
@@ -45,8 +47,13 @@ pub(super) struct SyncHandler<'a> {
 impl Member {
     #[inline]
     pub(super) fn lead_handler(&mut self) -> Option<LeadHandler<'_>> {
-        let Member { role, ensemble, clients, .. } = self;
-        Some(LeadHandler { leader: role.established_leader()?, ensemble, clients })
+        let Member { role, ensemble, clients, shared_secret, .. } = self;
+        Some(LeadHandler {
+            leader: role.established_leader()?,
+            ensemble,
+            clients,
+            shared_secret: shared_secret.as_ref(),
+        })
     }
 
     #[inline]

@@ -163,7 +163,10 @@ fn peer_state(role: &Role, state: PeerState, is_serving: bool) -> &'static str {
 fn host_facts(facts: &Arc<HostFacts>, settings: &EnsembleSettings) -> Arc<HostFacts> {
     let Some(reconfig) = &settings.reconfig else { return facts.clone() };
     let mut facts = HostFacts { membership: Some(settings.view.to_text()), ..HostFacts::clone(facts) };
-    let client = reconfig.own.client_socket().map(|(_, port)| ("clientPort", port.to_string()));
+    let ports = [("clientPort", &reconfig.client_ports.plain), ("secureClientPort", &reconfig.client_ports.tls)];
+    let ports = ports.map(|(key, at)| (key, at.as_ref().map_or(-1, |at| i32::from(at.port))));
+    // For port 0, the facts have the kernel's choice.
+    let client = ports.into_iter().filter(|(_, port)| *port != 0).map(|(key, port)| (key, port.to_string()));
     for (key, current) in settings.conf_lines().into_iter().chain(client) {
         for (shown_key, shown) in &mut facts.configuration {
             if *shown_key == key {

@@ -68,11 +68,16 @@ impl Ensemble {
             None => self.voting.credentials.is_agreed(),
         };
         // If TTL znodes exist, no member was Apache when they were created, or it has the setting as a flag.
-        tree.ttl_count() > 0 || has_met_all
+        (tree.ttl_count() > 0 && !self.tuning.apache_keeps_ttl_znodes) || has_met_all
     }
 
     /// A member that is not known to run ringkeeper.
-    fn possible_apache(&self, leader: &Leader, secret: Option<&SharedSecret>, tree: &Tree) -> Option<ServerId> {
+    pub(super) fn possible_apache(
+        &self,
+        leader: &Leader,
+        secret: Option<&SharedSecret>,
+        tree: &Tree,
+    ) -> Option<ServerId> {
         let (learners, mesh) = (leader.learners(), self.voting.mesh());
         let is_doubtful_link = |(link, server): &(LinkId, ServerId)| {
             learners.is_mixed(*link) || !(learners.shows_ringkeeper(*link) || mesh.is_ringkeeper(*server) == Some(true))

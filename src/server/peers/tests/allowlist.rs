@@ -47,13 +47,14 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
             own,
             hosts: Vec::new(),
             ports,
-            client: (None, TlsMode::Plain),
-            tls_port: None,
+            client_ports: Default::default(),
+            clients: [(None, TlsMode::Plain), (None, TlsMode::Tls)],
         };
         let wake = Wake::new().unwrap();
         let client_listeners = Arc::new(News::new(wake.clone()));
+        let options = ClientOptions { backlog: 1, keepalive: KeepAlive::Off, has_keys: false };
         peers.with_rebinder(Some(
-            Rebinder::start(setup, &bound, (1, KeepAlive::Off), client_listeners, wake, names).unwrap(),
+            Rebinder::start(setup, &bound, IpStack::Ipv4, options, client_listeners, wake, names).unwrap(),
         ))
     })
 }

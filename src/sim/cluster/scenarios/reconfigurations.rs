@@ -1,4 +1,7 @@
-//! Simulations of elections after an interrupted reconfiguration, with distant voters and closed ports.
+//! Simulations of elections after an interrupted reconfiguration, with distant voters and closed ports, and of the TLS
+//! ports in a list of servers.
+
+use std::sync::Arc;
 
 use ringkeeper_wire::base::Epoch;
 
@@ -81,6 +84,61 @@ fn the_only_voter_that_can_lead_is_briefly_firewalled() {
         s.wait_ms(4_000)?;
         s.network.firewalls.clear();
         must_commit_within(s, s.epoch(), 4_000)
+    });
+}
+
+/// Gives the member a TLS port.
+fn add_tls_port(s: &mut Script, member: usize) -> Step {
+    let line =
+        format!("server.{}={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;;0.0.0.0:2281", member + 1, host(member));
+    s.request(reconfig(line, ""))?;
+    s.wait_ms(2_000)
+}
+
+/// Restarts the member as release 0.8.0. Members that ask for a lease afterwards do so like that release too.
+fn downgrade(s: &mut Script, member: usize) -> Step {
+    marks::switch_off("a learner is newer than 0.8.0");
+    s.ground_truth.commits.model.has_older_member = true;
+    s.restart(member)?;
+    s.await_all_serving()
+}
+
+/// The first TLS port must be refused beside an older member (invariant 36), also while that member is down.
+#[test]
+fn the_first_tls_port_is_requested_beside_an_older_member() {
+    for is_down in [false, true] {
+        scenario(&plan_of(3), "the first TLS port waits for older members", Invariant(36), |s| {
+            let [leader, older, other] = s.roles();
+            downgrade(s, older)?;
+            s.connect_to(leader)?;
+            s.wait_ms(2_000)?;
+            if is_down {
+                // Only the leader's memory of the older member is left.
+                marks::switch_on("a learner is newer than 0.8.0");
+                s.stop(older);
+                s.wait_ms(2_000)?;
+            }
+            add_tls_port(s, other)
+        });
+    }
+}
+
+/// A member has stored the list without its TLS ports, as release 0.8.0 does, and is upgraded. Its reconfig as leader
+/// must keep them (invariant 36). A further port is accepted even beside an older member.
+#[test]
+fn an_upgraded_member_changes_a_list_with_tls_ports() {
+    scenario(&plan_of(4), "a list gets its TLS ports back", Invariant(36), |s| {
+        let [leader, upgraded, older, other] = s.roles();
+        s.connect_to(leader)?;
+        add_tls_port(s, leader)?;
+        s.stop(upgraded);
+        let lists = s.members[upgraded].epochs.lists.as_mut().expect("the reconfig has stored them");
+        Arc::make_mut(&mut lists.views.active).members.values_mut().for_each(|line| line.secure_client = None);
+        s.boot(upgraded)?;
+        s.await_all_serving()?;
+        downgrade(s, older)?;
+        s.make_leader(upgraded)?;
+        add_tls_port(s, other)
     });
 }
 

@@ -198,6 +198,8 @@ impl Leases {
             priority: following.lease_requests.priority,
             reached_voters: following.lease_requests.reached_voters,
             has_keeper_writes: true,
+            keeps_tls_ports: observers.is_none_or(|observers| observers.dropping_tls_ports().is_none())
+                && mark("a learner is newer than 0.8.0"),
             asks_to_lead: std::mem::take(&mut following.lease_requests.asks_to_lead),
             ..Terms::default()
         };

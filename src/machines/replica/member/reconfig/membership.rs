@@ -25,6 +25,7 @@ use ringkeeper_state::mail::{Changes, Entry, Submit};
 use ringkeeper_wire::base::{Epoch, ErrorCode, Instant, Now, ServerId, SessionId, Xid, Zxid, path};
 use ringkeeper_wire::codec::request::ReconfigRequest;
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Mesh, View, Views};
 
 use crate::replica::core::Core;
@@ -145,7 +146,10 @@ impl Membership {
         let reconfig = settings.reconfig.as_mut().expect("other lists are accepted only where the list may change");
         tracing::info!(servers = view.to_text(), "a new list of servers is active");
         match view.members.get(&settings.me) {
-            Some(own) => reconfig.own = own.clone(),
+            Some(own) => {
+                reconfig.client_ports.follow(&reconfig.own, own);
+                reconfig.own = own.clone();
+            }
             None => {
                 tracing::info!(
                     "this server is not in the list of servers: it follows without a vote until it is added or stopped"
@@ -202,11 +206,12 @@ impl Membership {
         changes
     }
 
-    /// The list that a client's `reconfig` asks for.
+    /// The list that a client's `reconfig` asks for. `older` is a member that may run Apache or release 0.8.0.
     pub(crate) fn requested_view(
         &self,
         submit: &Submit,
         request: &ReconfigRequest<'_>,
+        older: Option<ServerId>,
         voting: &Voting,
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
@@ -228,6 +233,11 @@ impl Membership {
             }
             if !settings.multi_address && next.members.values().any(|member| member.addresses.len() > 1) {
                 return Err(BadReconfig::SeveralAddresses);
+            }
+            if let Some(older) = older.filter(|_| next.has_tls_ports() && !active.has_tls_ports())
+                && mark("the first TLS port waits for older members")
+            {
+                return Err(BadReconfig::FirstTlsPort(older));
             }
             if core.zxids.proposed.0 < active.version {
                 return Err(BadReconfig::ListAheadOfData);
@@ -378,6 +388,11 @@ enum BadReconfig {
     TooFewVoters,
     #[error("several addresses for one server need multiAddress.enabled=true")]
     SeveralAddresses,
+    #[error(
+        "the list cannot get its first TLS port while server {0}, or one of its observers, may run Apache ZooKeeper or \
+         ringkeeper 0.8.0; upgrade it, or set secureClientPort instead"
+    )]
+    FirstTlsPort(ServerId),
     #[error("the list of servers is newer than the data; write it as server.N lines into every zoo.cfg")]
     ListAheadOfData,
 }

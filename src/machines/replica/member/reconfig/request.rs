@@ -31,15 +31,22 @@ impl LeadHandler<'_> {
         }
     }
 
+    /// The list that the request asks for, if it is valid.
+    fn requested_view(
+        &mut self,
+        submit: &Submit,
+        request: &ReconfigRequest<'_>,
+        cx: &mut Context<'_>,
+    ) -> Result<View, ErrorCode> {
+        let ensemble = &*self.ensemble;
+        let apache = ensemble.possible_apache(self.leader, self.shared_secret, &cx.core.tree);
+        let older = apache.or_else(|| self.leader.dropping_tls_ports());
+        ensemble.membership.requested_view(submit, request, older, &ensemble.voting, &ensemble.settings, cx)
+    }
+
     /// Orders or refuses the request. The order of the checks is Apache's (parity OPE-18).
     fn propose_reconfig(&mut self, submit: &Submit, request: &ReconfigRequest<'_>, cx: &mut Context<'_>) -> Outcome {
-        let next = self.ensemble.membership.requested_view(
-            submit,
-            request,
-            &self.ensemble.voting,
-            &self.ensemble.settings,
-            cx,
-        );
+        let next = self.requested_view(submit, request, cx);
         let core = &mut cx.core;
         let next = match next {
             Ok(next) => next,
@@ -109,9 +116,7 @@ impl LeadHandler<'_> {
         };
         if is_epoch_ending {
             // It is too late to order the request. If it has become invalid meanwhile, its client gets that error.
-            let ensemble = &*self.ensemble;
-            let checked =
-                ensemble.membership.requested_view(&submit, &request, &ensemble.voting, &ensemble.settings, cx);
+            let checked = self.requested_view(&submit, &request, cx);
             return cx.core.refuse(&submit, checked.err().unwrap_or(ErrorCode::NewConfigNoQuorum), cx.now);
         }
         match self.propose_reconfig(&submit, &request, cx) {
