@@ -9,6 +9,8 @@ pub struct Mount<'a> {
     pub point: PathBuf,
     pub options: &'a str,
     pub file_system_type: &'a str,
+    /// The device, or the server's export.
+    pub source: &'a str,
     pub file_system_options: &'a str,
 }
 
@@ -24,7 +26,8 @@ pub fn parse(table: &str) -> impl Iterator<Item = Mount<'_>> {
         let [_, _, _, root, point, options, ..] = Vec::from_iter(mount.split(' '))[..] else { return None };
         let point = point.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\");
         let (file_system_type, file_system_options) = (file_system.split(' ').next()?, file_system.rsplit(' ').next()?);
-        Some(Mount { root, point: point.into(), options, file_system_type, file_system_options })
+        let source = file_system.split(' ').nth(1)?;
+        Some(Mount { root, point: point.into(), options, file_system_type, source, file_system_options })
     })
 }
 

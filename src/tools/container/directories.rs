@@ -82,7 +82,7 @@ pub(super) fn data_dir(volumes: &Volumes) -> Result<PathBuf, ConvertError> {
 /// Chooses ringkeeper's `dataLogDir`, and finds Apache's.
 ///
 /// An existing journal stays where it is. A new journal goes to Apache's logs, or else to the image's usual directory,
-/// but only if it lasts as long as the snapshots there. Otherwise it goes to `data`.
+/// but only if that is known to last. Otherwise it goes to `data`.
 ///
 /// `previous_log_dir` is the choice of the last start, and counts only if ringkeeper's data is still there.
 /// `is_data_dir_explicit` means that `ZOO_DATA_DIR` set `data`. The image is then guessed from the mount points instead
@@ -109,12 +109,11 @@ pub(super) fn log_dirs(
         pick_unambiguous(candidates.filter(|dir| has_journal(dir, subdir)), subdir, "ZOO_DATA_LOG_DIR")
     };
     if let Some(journal) = find(OURS)?.or_else(|| previous_log_dir.clone()) {
-        // Apache's logs may lie elsewhere until the conversion is complete.
-        let may_be_converting = journal == data && (has_data(data, APACHE) || !has_journal(data, OURS));
-        let logs = find(APACHE).ok().flatten().filter(|_| may_be_converting);
+        // Apache's logs may lie elsewhere: until the conversion is complete, or after a restore.
+        let logs = find(APACHE).ok().flatten().filter(|_| journal == data);
         return Ok([journal.clone(), logs.unwrap_or(journal)]);
     }
-    let lasts = |dir: &&Path| !volumes.would_lose_journal(data, dir);
+    let lasts = |dir: &&Path| volumes.may_hold_new_journal(data, dir);
     if let Some(logs) = find(APACHE)? {
         return Ok([Some(&*logs).filter(lasts).unwrap_or(data).into(), logs]);
     }
@@ -122,6 +121,11 @@ pub(super) fn log_dirs(
     let is_missing = data.join(OURS).join(PROGRESS_FILE).exists() || has_data(data, APACHE) && needs_logs(data)?;
     let lasting = usual.iter().copied().chain((!is_missing).then_some(data)).find(lasts);
     Ok([lasting.unwrap_or(usual[0]); 2].map(PathBuf::from))
+}
+
+/// The images' directories for logs.
+pub(super) fn known_log_dirs<'a>() -> impl Iterator<Item = &'a Path> {
+    IMAGES.into_iter().flat_map(|it| it.1).map(Path::new)
 }
 
 /// The other images' data directories that have data.

@@ -14,9 +14,17 @@ pub(super) enum Lifetime {
     AnonymousVolume,
     /// Kubernetes' emptyDir, or a tmpfs.
     Pod,
+    /// A directory on a tmpfs of the host.
+    Host,
+    /// The runtime hides where the volume is, as gVisor and Kata do. It may be anonymous.
+    Unknown,
     /// A named volume, a directory of the host, or a persistent volume.
     Lasting,
 }
+
+/// File systems whose mounts show the real directory. Any other may stand for a directory that it hides.
+const KNOWN_FILE_SYSTEMS: &str =
+    "ext2 ext3 ext4 xfs btrfs zfs f2fs bcachefs jfs gfs2 ocfs2 nfs nfs4 cifs smb3 ceph lustre gpfs fuse.glusterfs";
 
 impl Lifetime {
     fn of(mount: &Mount<'_>) -> Lifetime {
@@ -29,7 +37,15 @@ impl Lifetime {
             [.., id, "userdata", "mounts", _] if is_id(id) => Lifetime::AnonymousVolume,
             _ if mount.root.contains("/kubernetes.io~empty-dir/") => Lifetime::Pod,
             _ if mount.root == "/" && mount.file_system_type == "tmpfs" => Lifetime::Pod,
-            _ => Lifetime::Lasting,
+            _ if mount.file_system_type == "tmpfs" => Lifetime::Host,
+            // A volume plugin names a device or an export after the volume.
+            _ if mount.root == "/" && mount.source.rsplit(['/', '-', '_']).next().is_some_and(is_id) => {
+                Lifetime::Unknown
+            }
+            // The host may itself be a container.
+            [_, _, _, ..] if mount.file_system_type == "overlay" => Lifetime::Lasting,
+            _ if KNOWN_FILE_SYSTEMS.split(' ').any(|it| it == mount.file_system_type) => Lifetime::Lasting,
+            _ => Lifetime::Unknown,
         }
     }
 
@@ -38,8 +54,8 @@ impl Lifetime {
         match self {
             Lifetime::Container => "not on a volume",
             Lifetime::AnonymousVolume => "on an anonymous volume",
-            Lifetime::Pod => "on a temporary volume",
-            Lifetime::Lasting => "on a volume",
+            Lifetime::Pod | Lifetime::Host => "on a temporary volume",
+            Lifetime::Unknown | Lifetime::Lasting => "on a volume",
         }
     }
 }
@@ -57,15 +73,32 @@ impl Volumes {
         mounts::parse(&self.0).map(|it| it.point).filter(|point| point != Path::new("/"))
     }
 
-    /// How long ringkeeper's files in this `dataDir` or `dataLogDir` last.
-    pub(super) fn lifetime(&self, dir: &Path) -> Lifetime {
-        let real = dir.join(OURS).ancestors().find_map(|it| it.canonicalize().ok());
-        real.and_then(|real| mounts::holding(&self.0, &real)).map_or(Lifetime::Container, |it| Lifetime::of(&it))
+    /// The mount that holds ringkeeper's files in this `dataDir` or `dataLogDir`.
+    fn mount(&self, dir: &Path) -> Option<Mount<'_>> {
+        mounts::holding(&self.0, &dir.join(OURS).ancestors().find_map(|it| it.canonicalize().ok())?)
     }
 
-    /// Whether the snapshots would outlive the journal.
+    pub(super) fn lifetime(&self, dir: &Path) -> Lifetime {
+        self.mount(dir).map_or(Lifetime::Container, |it| Lifetime::of(&it))
+    }
+
+    pub(super) fn share_a_mount(&self, one: &Path, other: &Path) -> bool {
+        self.mount(one).map(|it| it.point) == self.mount(other).map(|it| it.point)
+    }
+
+    /// Whether the snapshots are known to outlive the journal.
     pub(super) fn would_lose_journal(&self, data: &Path, journal: &Path) -> bool {
-        self.lifetime(journal) < self.lifetime(data)
+        self.lifetime(journal) < self.lifetime(data).min(Lifetime::Unknown)
+    }
+
+    /// Whether the snapshots are known not to outlive a journal in `dir`.
+    pub(super) fn may_hold_new_journal(&self, data: &Path, dir: &Path) -> bool {
+        self.share_a_mount(data, dir)
+            || match self.lifetime(dir) {
+                Lifetime::Lasting => true,
+                Lifetime::Host => self.lifetime(data) <= Lifetime::Host,
+                _ => false,
+            }
     }
 }
 
@@ -75,7 +108,7 @@ mod tests {
 
     #[test]
     fn the_source_of_a_mount_tells_how_long_it_lasts() {
-        use Lifetime::{AnonymousVolume, Container, Lasting, Pod};
+        use Lifetime::{AnonymousVolume, Container, Host, Lasting, Pod, Unknown};
         for (root, point, kind, lifetime) in [
             ("/", "/", "overlay", Container),
             ("/var/lib/docker/volumes/ID/_data", "/datalog", "ext4", AnonymousVolume),
@@ -91,12 +124,38 @@ mod tests {
             ("/var/lib/kubelet/pods/1f-2e/volumes/kubernetes.io~empty-dir/log", "/datalog", "ext4", Pod),
             ("/", "/datalog", "tmpfs", Pod),
             ("/var/lib/docker/volumes/compose_zk-datalog/_data", "/datalog", "ext4", Lasting),
-            ("/var/lib/docker/volumes/abc123/_data", "/datalog", "tmpfs", Lasting),
+            ("/var/lib/docker/volumes/abc123/_data", "/datalog", "tmpfs", Host),
             ("/srv/zk\\040log", "/datalog", "xfs", Lasting),
             ("/", "/datalog", "ext4", Lasting),
+            ("/", "/datalog", "nfs4 files:/pvc-1f", Lasting),
+            ("/srv/log", "/datalog", "overlay", Lasting),
+            ("/", "/datalog", "9p", Unknown),
+            ("/ID-1f2e-datalog", "/datalog", "virtiofs", Unknown),
+            ("/", "/datalog", "fuse.rclone", Unknown),
+            ("/", "/datalog", "overlay", Unknown),
+            ("/", "/datalog", "xfs /dev/mapper/docker-ID", Unknown),
         ] {
-            let line = format!("9 1 8:1 {} {point} rw - {kind} /dev/a rw", root.replace("ID", &"5e".repeat(32)));
+            let line = format!("9 1 8:1 {root} {point} rw - {kind} /dev/a rw").replace("ID", &"5e".repeat(32));
             assert_eq!(Vec::from_iter(mounts::parse(&line).map(|it| Lifetime::of(&it))), [lifetime], "{line}");
+        }
+    }
+
+    #[test]
+    fn a_new_journal_gets_its_own_volume_only_if_that_is_known_to_last() {
+        let dir = tempfile::tempdir().unwrap();
+        let [data, log] = ["data", "log"].map(|it| dir.path().canonicalize().unwrap().join(it));
+        [&data, &log].iter().for_each(|it| std::fs::create_dir(it).unwrap());
+        for (of_data, of_log, gets_own) in [
+            ("ext4", "ext4", true),
+            ("9p", "ext4", true),
+            ("9p", "9p", false),
+            ("ext4", "9p", false),
+            ("tmpfs", "tmpfs", false),
+        ] {
+            let line = |point: &Path, kind| format!("9 1 8:1 / {} rw - {kind} none rw\n", point.display());
+            let volumes = Volumes(line(&data, of_data) + &line(&log, of_log));
+            assert_eq!(volumes.may_hold_new_journal(&data, &log), gets_own, "{of_data}, {of_log}");
+            assert!(volumes.may_hold_new_journal(&data, &data.join("log")) && !volumes.would_lose_journal(&data, &log));
         }
     }
 }
