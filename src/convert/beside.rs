@@ -1,37 +1,125 @@
-//! Decides whether Apache ZooKeeper's files in a data directory are leftovers, or hold writes that ringkeeper's files
-//! lack.
+//! Decides whether Apache ZooKeeper's files in a server's directories are leftovers, or data that the server lacks.
 //!
-//! Once the files are known to be leftovers, their last zxid is saved in the file `ringkeeper/apache-zxid`. They
-//! then count as leftovers until Apache writes again, whatever happens to ringkeeper's data. Without that file, the
-//! two transaction logs are compared.
+//! The [`Note`] says what is known. Once the directories have been seen without Apache's files, any such file is a
+//! restore or a write of Apache, whatever its zxid. The only exception is the server's own present data, which the way
+//! back leaves there. Without a note, the two transaction logs are compared.
 
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::{fmt, fs};
 
-use ringkeeper_machines::replica::{BootMedia, Inventory, rebuild};
+use ringkeeper_machines::replica::{BootMedia, Inventory, State, rebuild};
 use ringkeeper_sys::durable;
-use ringkeeper_sys::layout::{APACHE, Contents, OURS};
+use ringkeeper_sys::layout::{APACHE, Contents, MIGRATING, OURS, is_same_directory};
 use ringkeeper_wire::base::{Epoch, Zxid};
 
-use super::{ConvertError, each_apache_transaction, files, tree_rules};
+use super::adopted::{self, Adopted};
+use super::{
+    ConvertError, Volume, Warning, blocker, each_apache_transaction, files, io_error, read_apache, tree_rules,
+};
 
-const ZXID_FILE: &str = "apache-zxid";
+const NOTE_FILE: &str = "apache-zxid";
 
-/// How Apache's files relate to ringkeeper's. The zxid is the last in Apache's files, except that [`Beside::Older`]
-/// holds the saved zxid if that is higher.
+/// The content of [`NOTE_FILE`]. Release 0.8.0 knows only the zxid. It takes a word for no note, and
+/// replaces it when it accepts leftovers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Note {
+    /// Apache's files up to this zxid are leftovers, whatever happens to ringkeeper's data.
+    Leftovers(Zxid),
+    /// The leftovers are gone.
+    Moved,
+    /// There never were any.
+    Never,
+}
+
+impl Note {
+    pub(super) fn path(data_dir: &Path) -> PathBuf {
+        data_dir.join(OURS).join(NOTE_FILE)
+    }
+
+    pub(super) fn read(data_dir: &Path) -> Option<Note> {
+        match fs::read_to_string(Note::path(data_dir)).ok()?.strip_suffix('\n')? {
+            "moved" => Some(Note::Moved),
+            "never" => Some(Note::Never),
+            zxid => i64::from_str_radix(zxid, 16).ok().map(|it| Note::Leftovers(Zxid(it))),
+        }
+    }
+
+    pub(super) fn write(self, data_dir: &Path) -> Result<(), ConvertError> {
+        if Note::read(data_dir) == Some(self) {
+            return Ok(());
+        }
+        let text = match self {
+            Note::Leftovers(zxid) => format!("{:016x}\n", zxid.0),
+            Note::Moved => "moved\n".to_owned(),
+            Note::Never => "never\n".to_owned(),
+        };
+        let path = Note::path(data_dir);
+        let write = || {
+            let draft = durable::Draft::fresh(&path)?;
+            // Root may be exporting, and the server must still be able to read the note.
+            let _ = fchown(draft.file(), Some(data_dir.join(OURS).metadata()?.uid()), None);
+            draft.finish_with(text.as_bytes())
+        };
+        write().map_err(io_error(&path)).inspect_err(|_| {
+            // The disk may be full. A word that stays would make a restore of the leftovers.
+            if matches!((self, Note::read(data_dir)), (Note::Leftovers(_), Some(Note::Moved | Note::Never))) {
+                let _ = durable::remove(&path);
+            }
+        })
+    }
+}
+
+/// How Apache's files relate to ringkeeper's, if they do not stop a start. The zxid is the last in Apache's files, or
+/// that of the note if it is higher.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Beside {
     /// There are no files of Apache.
     Nothing,
     /// Only Apache's files hold data.
     Alone(Zxid),
-    /// Apache's files are leftovers.
+    /// Apache's files have been imported, and no server has started since.
+    Imported(Zxid),
+    /// Apache's files have exactly ringkeeper's present data.
+    Exported(Zxid),
+    /// ringkeeper's data has gone past Apache's files, which an earlier release has left in place.
     Older(Zxid),
-    /// Apache's files have writes that ringkeeper's lack.
-    Newer(Zxid),
     /// ringkeeper's data cannot be read, so it is used neither for clients nor in an election.
-    Unknown,
+    Unknown(Zxid),
+}
+
+/// Apache's files have data that ringkeeper has not imported. The text says how to serve them, and how to discard them.
+#[derive(Debug)]
+pub struct Unimported {
+    /// `dataDir` and `dataLogDir`.
+    apache: [PathBuf; 2],
+    ours: [PathBuf; 2],
+}
+
+impl fmt::Display for Unimported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let list = |dirs: &[PathBuf; 2], name: &str| {
+            let distinct = if is_same_directory(&dirs[0], &dirs[1]) { &dirs[..1] } else { &dirs[..] };
+            let found = distinct.iter().map(|dir| dir.join(name)).filter(|it| it.exists());
+            Vec::from_iter(found.map(|it| it.display().to_string())).join(" and ")
+        };
+        let blockers = list(&self.apache, &format!("{APACHE}/{}", blocker::NAME));
+        // The backup may be from a server without a dataLogDir.
+        let log_dir = self.apache.iter().rfind(|dir| Contents::of(&dir.join(APACHE)).journal);
+        write!(
+            f,
+            "Apache ZooKeeper's files in {theirs} are not this server's data: they were restored, or Apache has run. \
+             To discard them, move {theirs} away. To serve them instead, move {} away{}, and run `ringkeeper import \
+             {} --apache-log-dir {} --data-dir {} --data-log-dir {}`; a container imports them at its next start",
+            list(&self.ours, OURS),
+            if blockers.is_empty() { blockers } else { format!(", delete {blockers}") },
+            self.apache[0].display(),
+            log_dir.unwrap_or(&self.apache[1]).display(),
+            self.ours[0].display(),
+            self.ours[1].display(),
+            theirs = list(&self.apache, APACHE),
+        )
+    }
 }
 
 struct LastApacheTxn {
@@ -42,97 +130,121 @@ struct LastApacheTxn {
     logged_at_ms: Option<i64>,
 }
 
-/// Compares Apache's files (in `version-2`) with ringkeeper's files (in `ringkeeper`).
-///
-/// File names, file times and the saved zxid usually decide. If they do not, ringkeeper's journal is replayed through
-/// `media`. Without `media`, the result in that case is [`Beside::Unknown`].
-pub fn compare_histories(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn BootMedia>) -> Beside {
-    compare(data_dir, data_log_dir, data_log_dir, media)
+impl Volume<'_> {
+    /// Judges Apache's files, and changes nothing. `media` gives access to ringkeeper's snapshots and journal.
+    ///
+    /// Errors: [`ConvertError::Unimported`]. No server may start then.
+    pub fn judge(&self, media: &dyn BootMedia) -> Result<Beside, ConvertError> {
+        // After `finish`, Apache's directories may have a new use.
+        let is_migrating = self.data_dir.join(OURS).join(MIGRATING).exists();
+        if let Some(adopted) = Adopted::read(self.data_dir).filter(|_| is_migrating) {
+            self.judge_adopted(&adopted, media)?;
+        }
+        let Some(apache_last) = LastApacheTxn::find(self.data_dir, self.apache_log_dir) else {
+            return Ok(Beside::Nothing);
+        };
+        self.compare(&apache_last, media).ok_or_else(|| self.unimported([self.data_dir, self.apache_log_dir]))
+    }
+
+    /// Fails if the directories that `adopt` has left have new data. Returns whether they have an export instead.
+    fn judge_adopted(&self, adopted: &Adopted, media: &dyn BootMedia) -> Result<bool, ConvertError> {
+        let dirs = adopted.dirs.each_ref().map(PathBuf::as_path);
+        let is_data = |name: &String| name.starts_with("snapshot.") || name.starts_with("log.");
+        match adopted.new_files().iter().any(is_data) {
+            true if !has_own_data(dirs, None, media) => Err(self.unimported(dirs)),
+            is_export => Ok(is_export),
+        }
+    }
+
+    /// What a starting server has to say about the directories that `adopt` has left.
+    pub fn watch_adopted(&self, media: &dyn BootMedia) -> Option<Warning> {
+        let adopted = Adopted::read(self.data_dir)?;
+        let text = match self.judge_adopted(&adopted, media) {
+            Err(error) => error.to_string(),
+            Ok(true) => {
+                let blocked = adopted.block().and_then(|()| adopted.record());
+                return blocked.inspect_err(|_| drop(adopted.forget())).err().map(Warning::unblocked);
+            }
+            Ok(false) => format!(
+                "{} has changed since the migration, and this user cannot read it. A backup that was restored there is \
+                 not served. If there is none, run `touch {}`",
+                adopted.changed_unreadable_dir()?.display(),
+                self.data_dir.join(adopted::FLAG).display()
+            ),
+        };
+        Some(Warning { code: "RK1607", text })
+    }
+
+    /// The error for files in these directories of Apache that are no leftovers.
+    pub fn unimported(&self, apache: [&Path; 2]) -> ConvertError {
+        let [apache, ours] = [apache, [self.data_dir, self.journal_dir]].map(|dirs| dirs.map(PathBuf::from));
+        ConvertError::Unimported(Box::new(Unimported { apache, ours }))
+    }
+
+    /// `None` if Apache's files are no leftovers. File names, file times and the note usually decide. If they do not,
+    /// ringkeeper's journal is replayed.
+    fn compare(&self, apache_last: &LastApacheTxn, media: &dyn BootMedia) -> Option<Beside> {
+        let (zxid, apache_dirs) = (apache_last.zxid, [self.data_dir, self.apache_log_dir]);
+        let dirs = [self.data_dir.join(OURS), self.journal_dir.join(OURS)];
+        let Ok(snapshots) = files::numbered(&dirs[0], "snapshot") else { return Some(Beside::Unknown(zxid)) };
+        let has_journal = self.has_journal();
+        let replay_own_journal = || own_state(media).map(|state| state.zxid);
+        // ringkeeper's data reaches at least this zxid.
+        let is_whole = |(_, path): &&(i64, PathBuf)| path.extension().is_none_or(|end| end != "damaged");
+        let own_zxid_min = match snapshots.iter().rfind(is_whole) {
+            Some((zxid, _)) => Some(Zxid(*zxid)),
+            None if !has_journal => return Some(Beside::Alone(zxid)),
+            None => match replay_own_journal() {
+                Some(Zxid::ZERO) => return Some(Beside::Alone(zxid)),
+                last => last,
+            },
+        };
+        let noted_zxid = match Note::read(self.data_dir) {
+            Some(Note::Leftovers(noted_zxid)) => Some(noted_zxid),
+            Some(Note::Moved | Note::Never) if has_data(apache_dirs) => {
+                return has_own_data(apache_dirs, Some(zxid), media).then_some(Beside::Exported(zxid));
+            }
+            _ => None,
+        };
+        let Some(own_zxid_min) = own_zxid_min else { return Some(Beside::Unknown(zxid)) };
+        // Both servers may have continued from the same state, so the higher zxid does not show which data is newer.
+        // Check whether Apache wrote after the note, or after ringkeeper's last write.
+        let is_later = |at| noted_zxid.is_some_and(|noted_zxid| noted_zxid < zxid) || at > own_last_write_ms(&dirs);
+        if noted_zxid != Some(zxid) && apache_last.logged_at_ms.is_some_and(is_later) {
+            return None;
+        }
+        if let Some(noted_zxid) = noted_zxid.filter(|noted_zxid| *noted_zxid >= zxid) {
+            return Some(if has_journal { Beside::Older(noted_zxid) } else { Beside::Imported(noted_zxid) });
+        }
+        // The leader of a later epoch has kept or discarded Apache's last transactions.
+        let epoch = fs::read_to_string(dirs[0].join("currentEpoch")).ok().and_then(|text| text.trim().parse().ok());
+        if own_zxid_min >= zxid || epoch.map(Epoch) > Some(Epoch::of(zxid)) {
+            return Some(Beside::Older(zxid));
+        }
+        // ringkeeper's snapshot is older than Apache's data, but its journal may reach further.
+        match if has_journal { replay_own_journal() } else { Some(own_zxid_min) } {
+            Some(last) => (last >= zxid).then_some(Beside::Older(zxid)),
+            None => Some(Beside::Unknown(zxid)),
+        }
+    }
 }
 
-/// As [`compare_histories`], for an Apache whose `dataLogDir` may differ from ringkeeper's.
-pub(super) fn compare(
-    data_dir: &Path,
-    data_log_dir: &Path,
-    apache_log_dir: &Path,
-    media: Option<&dyn BootMedia>,
-) -> Beside {
-    let Some(apache_last) = LastApacheTxn::find(data_dir, apache_log_dir) else { return Beside::Nothing };
-    let dirs = [data_dir.join(OURS), data_log_dir.join(OURS)];
-    let Ok(snapshots) = files::numbered(&dirs[0], "snapshot") else { return Beside::Unknown };
-    let has_journal = Contents::of(&dirs[1]).journal;
-    // This is slow, so it is the last resort.
-    let replay_own_journal = || {
-        let media = media?;
-        Some(rebuild(media, &Inventory::take(media).ok()?, tree_rules(), None, 1, |_, _| {}).ok()?.state.zxid)
-    };
-    // ringkeeper's data reaches at least this zxid.
-    let own_zxid_min = match snapshots.iter().rfind(|(_, path)| path.extension().is_none_or(|end| end != "damaged")) {
-        Some((zxid, _)) => Zxid(*zxid),
-        None if !has_journal => return Beside::Alone(apache_last.zxid),
-        None => match replay_own_journal() {
-            Some(Zxid::ZERO) => return Beside::Alone(apache_last.zxid),
-            Some(last) => last,
-            None => return Beside::Unknown,
-        },
-    };
-    let saved_zxid = read_saved_zxid(data_dir);
-    // Apache has written nothing since its last zxid was saved.
-    if saved_zxid == Some(apache_last.zxid) {
-        return Beside::Older(apache_last.zxid);
-    }
-    // Both servers may have continued from the same state, so the higher zxid does not show which data is newer. Check
-    // whether Apache wrote after the zxid was saved, or after ringkeeper's last write.
-    if apache_last.logged_at_ms.is_some_and(|at| {
-        saved_zxid.is_some_and(|saved_zxid| saved_zxid < apache_last.zxid) || at > own_last_write_ms(&dirs)
-    }) {
-        return Beside::Newer(apache_last.zxid);
-    }
-    let epoch = fs::read_to_string(dirs[0].join("currentEpoch")).ok().and_then(|text| text.trim().parse().ok());
-    // Apache's files are leftovers in each of these cases:
-    // - They end before the saved zxid.
-    // - ringkeeper's data reaches their last zxid.
-    // - ringkeeper has joined a later epoch. That epoch's leader has kept or discarded Apache's last transactions.
-    if let Some(saved_zxid) = saved_zxid.filter(|saved_zxid| *saved_zxid > apache_last.zxid) {
-        return Beside::Older(saved_zxid);
-    } else if own_zxid_min >= apache_last.zxid || epoch.map(Epoch) > Some(Epoch::of(apache_last.zxid)) {
-        return Beside::Older(apache_last.zxid);
-    }
-    // ringkeeper's snapshot is older than Apache's data, but its journal may reach further.
-    match if has_journal { replay_own_journal() } else { Some(own_zxid_min) } {
-        Some(last) if last >= apache_last.zxid => Beside::Older(apache_last.zxid),
-        Some(_) => Beside::Newer(apache_last.zxid),
-        None => Beside::Unknown,
-    }
+fn own_state(media: &dyn BootMedia) -> Option<State> {
+    Some(rebuild(media, &Inventory::take(media).ok()?, tree_rules(), None, 1, |_, _| {}).ok()?.state)
 }
 
-/// The code that the manual explains for [`Beside::Newer`].
-pub const NEWER_CODE: &str = "RK1604";
-
-/// The operator's text for [`Beside::Newer`].
-pub fn newer_text(data_dir: &Path, zxid: Zxid) -> String {
-    format!(
-        "Apache ZooKeeper's data in {} goes up to zxid {zxid}, and has writes that this server's data lacks. To keep \
-         Apache's, move the directory {OURS} away. To keep this server's, move {APACHE} away. Do the same in dataLogDir",
-        data_dir.display()
-    )
+/// Whether Apache's directories have a snapshot or a log.
+fn has_data(dirs: [&Path; 2]) -> bool {
+    let has = |dir: &Path, kind| files::numbered(&dir.join(APACHE), kind).is_ok_and(|found| !found.is_empty());
+    dirs.iter().any(|dir| has(dir, "snapshot") || has(dir, "log"))
 }
 
-/// Records that Apache's files up to `zxid` are left over.
-pub fn note_as_old(data_dir: &Path, zxid: Zxid) -> io::Result<()> {
-    if read_saved_zxid(data_dir) == Some(zxid) {
-        return Ok(());
-    }
-    durable::replace(&zxid_file_path(data_dir), format!("{:016x}\n", zxid.0).as_bytes())
-}
-
-pub(super) fn zxid_file_path(data_dir: &Path) -> PathBuf {
-    data_dir.join(OURS).join(ZXID_FILE)
-}
-
-fn read_saved_zxid(data_dir: &Path) -> Option<Zxid> {
-    let text = fs::read_to_string(zxid_file_path(data_dir)).ok()?;
-    i64::from_str_radix(text.strip_suffix('\n')?, 16).ok().map(Zxid)
+/// Whether Apache's directories have exactly ringkeeper's present data. `zxid` is their last, if that is known. Only
+/// one tree is in memory at a time.
+fn has_own_data([dir, log_dir]: [&Path; 2], zxid: Option<Zxid>, media: &dyn BootMedia) -> bool {
+    let summary = |state: State| (state.zxid, state.tree.digest(), state.tree.znode_count());
+    let own = own_state(media).map(summary).filter(|own| zxid.is_none_or(|zxid| zxid == own.0));
+    own.is_some_and(|own| read_apache(dir, log_dir).is_ok_and(|(state, _)| summary(state) == own))
 }
 
 /// When a ringkeeper snapshot or journal file was last changed, in Unix milliseconds. If that is unknown, returns

@@ -3,21 +3,20 @@
 //! It has the name of the newest possible log, and holds a text. In the directory of its logs, Apache fails to read it.
 //! In a separate directory of snapshots, Apache refuses any log. So one blocker in either directory is enough.
 
-use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::Path;
 
-use ringkeeper_sys::durable::{self, Draft};
+use ringkeeper_sys::durable;
 
-use super::{ConvertError, io_error};
+use super::{ConvertError, files, io_error};
 
 pub const NAME: &str = "log.7fffffffffffffff";
 
 const TEXT: &str = "ringkeeper has replaced this server. This file keeps Apache from starting with outdated data.\n\
                     Do not delete it. One of these commands brings the newest data here, and removes the file:\n\
                     - after `ringkeeper adopt`, the step `back` of its script\n\
-                    - on a container's volume, `ringkeeper container give-back`\n";
+                    - on a container's volume, `ringkeeper container give-back`\n\
+                    - otherwise, `ringkeeper export --data-dir DIR --data-log-dir LOG_DIR DIR`\n";
 
 /// The blocker's text once the directory has a complete export, and ringkeeper's files are about to be set aside.
 /// A later release must recognize it, to finish an interrupted `give-back`.
@@ -53,12 +52,5 @@ pub(super) fn refuse_outdated(folder: &Path) -> Result<(), ConvertError> {
 }
 
 fn write(folder: &Path, text: &str) -> Result<(), ConvertError> {
-    let path = folder.join(NAME);
-    let write = || -> io::Result<()> {
-        let draft = Draft::fresh(&path)?;
-        // Other users must be able to read the text: an operator, and a `give-back` that runs as Apache's user.
-        draft.file().set_permissions(Permissions::from_mode(0o644))?;
-        draft.finish_with(text.as_bytes())
-    };
-    write().map_err(io_error(&path))
+    files::publish(&folder.join(NAME), text.as_bytes())
 }

@@ -1,8 +1,8 @@
 //! Lists directories, locks them, and writes files that are either complete or absent.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::Write;
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -36,7 +36,7 @@ pub fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
 }
 
 /// The files of one kind (`log`, `journal`, `snapshot`) with their numbers, oldest first. Files with other names are
-/// ignored, and so is the [blocker].
+/// ignored, and so is the blocker.
 pub fn numbered(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>, ConvertError> {
     let mut files: Vec<(i64, PathBuf)> = names(dir)?
         .into_iter()
@@ -84,6 +84,13 @@ pub fn apache_dir(dir: &Path) -> PathBuf {
 /// all data.
 pub fn create_dir(dir: &Path) -> Result<(), ConvertError> {
     durable::create_durably(dir).map_err(io_error(dir))
+}
+
+/// Writes a small file that every user can read: an operator, the server, and a `give-back` as Apache's user.
+pub(crate) fn publish(path: &Path, bytes: &[u8]) -> Result<(), ConvertError> {
+    let draft = Draft::fresh(path).map_err(io_error(path))?;
+    draft.file().set_permissions(Permissions::from_mode(0o644)).map_err(io_error(path))?;
+    draft.finish_with(bytes).map_err(io_error(path))
 }
 
 /// A file that is written under a temporary name. [`NewFile::finish`] gives it its final name, and dropping it earlier

@@ -12,9 +12,12 @@ use ringkeeper_sys::layout::{self, is_same_directory};
 use ringkeeper_wire::base::{Epoch, SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, Entry, Txn};
 
+use super::adopted::Adopted;
 use super::apache_snapshot::{self, ApacheSnapshot};
+use super::beside::{Beside, Note};
 use super::{
-    ConvertError, Progress, Report, apache_log, beside, blocker, files, io_error, refused, running, tree_rules,
+    BACKUP_ADVICE, ConvertError, Progress, Report, Volume, Warning, apache_log, blocker, copy_epochs, files, io_error,
+    refused, running, tree_rules,
 };
 
 /// For a session whose timeout is lost: the longest that ZooKeeper grants by default.
@@ -38,7 +41,7 @@ impl Default for ImportOptions {
 }
 
 /// Imports `apache_dir` (a dataDir or its `version-2`) into `data_dir`, which must not contain data yet.
-/// Apache must be stopped.
+/// Apache must be stopped. It is blocked afterwards if the import is in place, or if `adopt` has left its directories.
 ///
 /// `apache_log_dir` is Apache's dataLogDir, and `data_log_dir` is ringkeeper's. `None` means that there is no separate
 /// directory for logs. `report_progress` gets a line of progress every two seconds.
@@ -60,7 +63,7 @@ pub fn import(
         layout::refuse_inner_folder(data_dir, "--data-dir")?;
     }
     refuse_if_used(&ringkeeper_dir, &data_log_dir.join(files::OURS))?;
-    let (state, report) = running::while_stopped(apache_dir, apache_log_dir.unwrap_or(apache_dir), || {
+    let (state, mut report) = running::while_stopped(apache_dir, apache_log_dir.unwrap_or(apache_dir), || {
         check_logs(apache_dir, apache_log_dir)?;
         load_and_replay(apache_dir, apache_log_dir, options, &mut Progress::new(report_progress))
     })?;
@@ -75,21 +78,40 @@ pub fn import(
         journal: 0,
         epoch: 0,
     };
-    let written = files::in_new_dir(&ringkeeper_dir, || {
+    let source = files::apache_dir(apache_dir);
+    let logs = files::apache_dir(apache_log_dir.unwrap_or(apache_dir));
+    let is_in_place = [&data_dir.join(files::APACHE), data_dir].iter().any(|it| is_same_directory(&source, it));
+    if is_in_place || !files::numbered(&logs, "log")?.is_empty() {
+        report.notes.push(BACKUP_ADVICE.to_owned());
+    }
+    files::in_new_dir(&ringkeeper_dir, || {
         let _lock = files::lock(&ringkeeper_dir)?;
         // A server may have run while the source was read.
         refuse_if_used(&ringkeeper_dir, &data_log_dir.join(files::OURS))?;
-        let source = files::apache_dir(apache_dir);
-        if is_same_directory(&source, &data_dir.join(files::APACHE)) {
-            // The import is in place, so Apache's files stay next to ringkeeper's. Record that they are leftovers, or
-            // they could block a start. That includes a newer snapshot that was skipped as unreadable.
+        if is_in_place {
+            // The note comes first, so that a start can complete an interrupted import. It also covers a newer snapshot
+            // that was skipped as unreadable.
             let newest_zxid = files::numbered(&source, "snapshot")?.last().map_or(Zxid::ZERO, |(zxid, _)| Zxid(*zxid));
-            beside::note_as_old(data_dir, head.zxid.max(newest_zxid)).map_err(io_error(&ringkeeper_dir))?;
+            Note::Leftovers(head.zxid.max(newest_zxid)).write(data_dir)?;
         }
-        write_snapshot(&ringkeeper_dir, &head, &mut state.into_state_at(head.zxid), report_progress)
-            .inspect_err(|_| drop(std::fs::remove_file(beside::zxid_file_path(data_dir))))
+        report.written = write_snapshot(&ringkeeper_dir, &head, &mut state.into_state_at(head.zxid), report_progress)
+            .inspect_err(|_| drop(std::fs::remove_file(Note::path(data_dir))))?;
+        let failure = match (Note::read(data_dir), Adopted::read(data_dir)) {
+            (Some(Note::Leftovers(zxid)), _) if is_in_place => {
+                let apache_log_dir = logs.parent().filter(|_| logs.ends_with(files::APACHE)).unwrap_or(data_dir);
+                let volume = Volume { data_dir, journal_dir: data_log_dir, apache_log_dir };
+                volume.block_apache(Beside::Imported(zxid), true, &mut |line| report.notes.push(line.into())).err()
+            }
+            (_, Some(adopted)) if adopted.is_source(&source) => {
+                let blocked = copy_epochs(&source, &ringkeeper_dir).and(adopted.block());
+                blocked.and(adopted.record()).err()
+            }
+            _ => None,
+        };
+        report.notes.extend(failure.map(Warning::unblocked).map(|it| format!("{} [{}]", it.text, it.code)));
+        Ok(())
     })?;
-    Ok(Report { written, ..report })
+    Ok(report)
 }
 
 fn check_logs(apache_dir: &Path, apache_log_dir: Option<&Path>) -> Result<(), ConvertError> {

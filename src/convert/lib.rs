@@ -2,15 +2,19 @@
 //! export`.
 //!
 //! Both read and check all data, and write a single snapshot of the latest state. [`import()`] reads Apache's snapshot
-//! and logs, and writes a ringkeeper snapshot. [`export()`] does the reverse. The source is never changed. A
-//! destination that already contains data is refused.
+//! and logs, and writes a ringkeeper snapshot. [`export()`] does the reverse. A destination that already
+//! contains data is refused. The source is changed only by a conversion in place.
+//!
+//! Once ringkeeper has the data, nothing may take Apache's old files for the present data. `beside.rs` judges those
+//! files, and `take_over.rs` acts on that, for the server, the container, `import` and `export`.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+pub mod adopted;
 mod apache_log;
 mod apache_snapshot;
 pub mod backup;
-pub mod beside;
+mod beside;
 pub mod blocker;
 mod compression;
 mod export;
@@ -25,6 +29,7 @@ use std::path::{Path, PathBuf};
 
 pub use apache_log::each_apache_transaction;
 pub use apache_snapshot::{backup_bytes, read_backup, write_backup};
+pub use beside::{Beside, Unimported};
 pub use compression::is_packed;
 pub use export::{ExportOptions, check_export, export, secret_in_force};
 pub use import::{
@@ -32,7 +37,13 @@ pub use import::{
 };
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_wire::base::{HashSecret, Zxid};
-pub use take_over::{Holdings, TakeOver, Volume, finish_migration, give_back, mark_as_migrating, take_over};
+pub use take_over::{
+    Holdings, Volume, Warning, copy_epochs, finish_migration, give_back, mark_as_migrating, take_over,
+};
+
+/// What the operator is told at every take-over.
+pub const BACKUP_ADVICE: &str = "Change your backup jobs: one that copies version-2 still succeeds, but saves none of \
+                                 the later writes. See `ringkeeper help backup`";
 
 /// The rules for reading znodes. Extended types are on by default, because TTL znodes are refused without them.
 pub fn tree_rules() -> TreeRules {
@@ -47,7 +58,7 @@ pub enum ConvertError {
     /// An import would miss the writes that Apache accepts later.
     #[error("{dir}: {sign}. Stop it first, or its later writes are lost")]
     ApacheRuns { dir: PathBuf, sign: running::Running },
-    /// The source has the [blocker].
+    /// The source has the blocker.
     #[error("{blocker} shows that ringkeeper has replaced this server, so Apache's files lack the later writes")]
     Outdated { blocker: PathBuf },
     /// A file is damaged. `offset` is in (uncompressed) bytes from its start.
@@ -55,9 +66,8 @@ pub enum ConvertError {
     Bad { path: PathBuf, offset: u64, what: String },
     #[error(transparent)]
     Layout(#[from] ringkeeper_sys::layout::LayoutError),
-    /// Both servers have data, and Apache's goes up to `zxid`, beyond ringkeeper's.
-    #[error("{}", beside::newer_text(.data_dir, *.zxid))]
-    ApacheIsNewer { data_dir: PathBuf, zxid: Zxid },
+    #[error("{0}")]
+    Unimported(Box<Unimported>),
     /// The command cannot convert these directories.
     #[error("{0}")]
     Refused(String),
@@ -78,7 +88,7 @@ impl ConvertError {
             ConvertError::Outdated { .. } => "RK2311",
             ConvertError::Bad { .. } => "RK2302",
             ConvertError::Layout(error) => error.code(),
-            ConvertError::ApacheIsNewer { .. } => beside::NEWER_CODE,
+            ConvertError::Unimported(_) => "RK1604",
             ConvertError::Refused(_) => "RK2303",
             ConvertError::TtlZnodes { .. } => "RK2320",
         }

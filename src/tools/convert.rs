@@ -49,7 +49,7 @@ pub struct ExportArgs {
     #[arg(long)]
     pub extended_types_enabled: bool,
 
-    /// Directory in which to create Apache's version-2; must not contain data yet.
+    /// Directory in which to create Apache's version-2; must not contain data yet, unless it is the data directory.
     pub apache_dir: PathBuf,
 }
 
@@ -75,12 +75,9 @@ pub fn import(args: &ImportArgs) -> Outcome {
 pub fn export(args: &ExportArgs) -> Outcome {
     let log_dir = args.data_log_dir.as_ref().unwrap_or(&args.data_dir);
     convert(&args.apache_dir, |progress| {
-        ringkeeper_sys::layout::check_roles(&args.data_dir, log_dir)?;
         let dirs = ringkeeper_server::DataDirs::new(&args.data_dir, log_dir);
         let options = ringkeeper_convert::ExportOptions { apache_keeps_ttl_znodes: args.extended_types_enabled };
-        let report = ringkeeper_convert::export(&args.data_dir, &dirs, &args.apache_dir, options, progress)?;
-        // The destination may be a container's volume, on which Apache now has the newest data.
-        ringkeeper_convert::blocker::remove(&args.apache_dir.join(ringkeeper_sys::layout::APACHE)).map(|()| report)
+        ringkeeper_convert::Volume::of(&args.data_dir, log_dir).export_to(&args.apache_dir, &dirs, options, progress)
     })
     .map_err(with_ttl_hint)
 }

@@ -110,6 +110,8 @@ def a_mounted_configuration_wins_and_apaches_volume_is_taken_over():
             client.set("/old", written)
         stop("heir")
     shutil.copytree(release.only("data/version-2.imported-*", folder), folder / "data/version-2", dirs_exist_ok=True)
+    expect("RK1604" in podman("run", "--rm", *flags, image(), fails=True), "a restore is ignored")
+    shutil.rmtree(folder / "data/version-2")
     start("heir", "-p2184:2999", *flags, ZOO_PORT_NUMBER=2000)
     healthy("heir")
     with connected("127.0.0.1:2184") as client:

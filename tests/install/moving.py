@@ -40,6 +40,7 @@ def there_and_back(layout):
         files, brokers = host.run(UNIT_FILES), host.run(BROKERS)
         said = host.run(f"ringkeeper adopt {host.zoo_cfg} >plan; cat plan; for it in prepare stop start; do sh plan $it; sh plan $it; done")
         expect(PASSWORD not in said and "admin.serverAddress=127.0.0.1" in said and ("broker.service" in said) == bool(unit), said)
+        expect(said.count("backup jobs") > 1, "the plan or its steps do not speak of backups")
         write(host, "ringkeeper", 1)
         expect(host.run(BROKERS) == brokers, "the move has disturbed a broker")
         host.reboot()
@@ -75,6 +76,8 @@ def steps_that_must_refuse():
         refuses(host, f"{OPERATOR}; ringkeeper shell create /ttl --ttl 1h; sh plan back", "RK2320")
         host.run(f"{OPERATOR}; systemctl is-active ringkeeper; ringkeeper shell rm /ttl")
         refuses(host, "touch /var/zk/version-2/new; sh plan back", "Apache has run")
+        # A restore keeps the files' times.
+        refuses(host, "cd /var/zk; rm version-2/new; tar cf old.tar version-2; rm -r version-2; tar xf old.tar; cd -; sh plan start", "restored")
         write(host, "ringkeeper", 3)
 
 

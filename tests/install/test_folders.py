@@ -17,6 +17,7 @@ from common import BINARY, HERE, NotRun, expect, run, scratch, servers, until
 from fixture import Ensemble, Server
 
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": []}
+BLOCKER = "version-2/log.7fffffffffffffff"
 HOSTS = []
 
 
@@ -83,7 +84,35 @@ class Host(Server):
 
     def move_away(self, folder):
         for directory in self.data, self.data_log:
-            shutil.move(directory / folder, scratch())
+            if (directory / folder).exists():
+                shutil.move(directory / folder, scratch())
+
+    def has_only_the_blocker(self):
+        left = list(self.directory.glob("*/version-2/*"))
+        expect(left == [self.data / BLOCKER], f"Apache's folders have {left}")
+
+    def imported_by_0_8(self):
+        """Release 0.8.0 left Apache's files in place, without a blocker, and noted their last zxid."""
+        self.convert()
+        shutil.rmtree(self.data / "version-2")
+        for archive in self.directory.glob("*/version-2.imported-*"):
+            (self.data / "ringkeeper/apache-zxid").write_text(archive.name.rpartition("-")[2].zfill(16) + "\n")
+            archive.rename(archive.with_name("version-2"))
+        return self
+
+    def export_in_place(self):
+        run(BINARY, "export", "--data-dir", self.data, "--data-log-dir", self.data_log, self.data)
+
+    def follow(self, refusal, advice):
+        """Does what the advice of RK1604 that begins with these words says."""
+        text = re.search(f"{advice}, (.*?)(\\. To|; a container)", refusal)[1]
+        for folder in re.search("move (.*?) away", text)[1].split(" and "):
+            shutil.move(folder, scratch())
+        for file in re.findall(r"delete ([^,]+)", text):
+            os.unlink(file)
+        for command in re.findall("`ringkeeper (.*?)`", text):
+            run(BINARY, *command.split())
+        return self
 
 
 def move(pattern, source, target):
@@ -191,16 +220,117 @@ def test_a_level_too_deep_or_too_high():
 def test_a_standalone_server_on_apaches_data():
     host = standalone().copy(apache()[0], "version-2")
     command = re.search("`ringkeeper (import .*)`", host.is_refused("RK1603"))
-    run(BINARY, *command[1].split())
+    expect("backup jobs" in run(BINARY, *command[1].split()), "the import does not speak of backups")
+    host.has_only_the_blocker()
     host.has("old", new=["ours"]).has("old", "ours")
-    # Release 0.1 has left no note, and a copy changes the times of files.
-    (host.data / "ringkeeper/apache-zxid").unlink()
+    # Release 0.1 has left Apache's files and no note, and a copy changes the times of files.
+    host.move_away("version-2")
+    (host.copy(apache()[0], "version-2").data / "ringkeeper/apache-zxid").unlink()
     for file in host.directory.glob("*/version-2/*"):
         file.touch()
     host.has("old", "ours")
     host = standalone().copy(apache()[0], "version-2")
     host.move_away("version-2")
     host.has()
+
+
+def test_the_way_back_from_an_import_in_place():
+    host = standalone().copy(apache()[0], "version-2")
+    host.convert()
+    # The export never stops a start, whether or not ringkeeper had written before it.
+    for names, new in (["old"], ["one"]), (["old", "one"], ["two"]):
+        host.export_in_place()
+        expect("RK16" not in host.has(*names, new=new).words, host.words)
+        host.has_only_the_blocker()
+    host.launch("apache38").process.wait(90)
+    host.export_in_place()
+    host.has("old", "one", "two", new=["back"], target="apache38")
+    expect("RK1604" in run(BINARY, "export", "--data-dir", host.data, "--data-log-dir", host.data_log, host.data, fails=True), "it exports")
+    host.follow(host.is_refused("RK1604"), "To serve them instead").has("old", "one", "two", "back")
+
+
+def test_leftovers_of_the_last_release_are_moved_away():
+    ours = standalone().copy(apache()[0], "version-2").imported_by_0_8()
+    host = standalone().copy(ours, "version-2").copy(ours, "ringkeeper")
+    expect("RK16" not in ours.has("old", new=["ours"]).words, ours.words)
+    ours.has_only_the_blocker()
+    # The same after that release has served.
+    note = (host.data / "ringkeeper/apache-zxid").read_text()
+    host.move_away("ringkeeper")
+    (host.copy(ours, "ringkeeper").data / "ringkeeper/apache-zxid").write_text(note)
+    expect("RK1606" in host.has("old", "ours").words and "imported-" not in host.words, host.words)
+    host.has_only_the_blocker()
+    expect("RK16" not in host.has("old", "ours").words, host.words)
+
+
+@pytest.mark.parametrize("past", ["lower", "equal", "higher", "none"])
+@pytest.mark.parametrize("is_container", [False, True])
+def test_a_restore_is_refused_until_it_is_served_or_discarded(past, is_container):
+    """`past` compares the backup with the data that was imported."""
+    first, second = apache()
+    source, backup = {"lower": (second, first), "equal": (first, first), "higher": (first, second), "none": (None, first)}[past]
+    names = {None: [], first: ["old"], second: ["old", "new"]}
+    host, many = standalone(), [f"n{number}" for number in range(9)]
+    start = {"words": [BINARY, "container"], "env": {"ZOO_CONF_DIR": str(host.directory)}} if is_container else {}
+    if source:
+        host.copy(source, "version-2").convert()
+    host.has(*names[source], new=many, **start)
+    for volumes, advice in (["log"], "discard"), (["data"], "discard"), (["data", "log"], "serve"):
+        if past == "lower":
+            host.move_away("version-2")
+        for volume in volumes:
+            shutil.copytree(backup.directory / volume / "version-2", host.directory / volume / "version-2", dirs_exist_ok=True)
+        refusal = host.launch(**start).ends(3, "RK1604") if is_container else host.is_refused("RK1604")
+        if advice == "discard":
+            host.follow(refusal, "To discard them").has(*names[source], *many, **start)
+    host.follow(refusal.split(", and run")[0] + "; a container" if is_container else refusal, "To serve them instead")
+    host.has(*names[backup], **start).has_only_the_blocker()
+
+
+def test_another_tree_at_the_same_zxid_is_no_export():
+    one, other = (standalone().has(new=[name]) for name in ("one", "other"))
+    run(BINARY, "export", "--data-dir", other.data, "--data-log-dir", other.data_log, one.data)
+    one.is_refused("RK1604")
+
+
+def test_a_restore_into_the_directories_that_adopt_has_left():
+    theirs, host = standalone().copy(apache()[1], "version-2"), standalone()
+    dirs = ["--data-dir", host.data, "--data-log-dir", host.data_log]
+    run(BINARY, "import", theirs.data, "--apache-log-dir", theirs.data_log, *dirs)
+    (host.data / "imported").write_text(f"{theirs.data}\n{theirs.data_log}\n")
+    expect("RK16" not in host.has("old", "new", new=["ours"]).words, host.words)
+    theirs.move_away("version-2")
+    theirs.copy(apache()[0], "version-2")
+    for file in theirs.directory.glob("*/version-2/*"):
+        file.touch()
+    # After `finish`, the directories may have a new use.
+    expect("RK1607" in host.has("old", "new", "ours").words, host.words)
+    (host.data / "ringkeeper/migrating").touch()
+    host.follow(host.is_refused("RK1604"), "To serve them instead")
+    expect("RK16" not in host.has("old").words and (theirs.data_log / BLOCKER).exists(), host.words)
+
+
+def test_leftovers_that_cannot_be_moved_never_stop_a_start():
+    if os.geteuid() != 0:
+        raise NotRun("it needs root")
+    host = standalone().copy(apache()[0], "version-2").imported_by_0_8()
+    (host.data_log / "ringkeeper").mkdir()
+    run("chown", "-R", "65534", host.data / "ringkeeper", host.data_log / "ringkeeper")
+    run("chmod", "-R", "a+rX", host.directory)
+    as_nobody = {"words": [shutil.copy(BINARY, scratch()), "serve", host.cfg], **NOBODY}
+    expect("RK1610" in host.has("old", new=["ours"], **as_nobody).words, host.words)
+    # The parent is enough, although Apache's user owns version-2.
+    os.chown(host.data, NOBODY["user"], NOBODY["group"])
+    expect("RK1610" in host.has("old", "ours", **as_nobody).words and (host.data / BLOCKER).exists(), host.words)
+    os.chown(host.data_log, NOBODY["user"], NOBODY["group"])
+    host.has("old", "ours", **as_nobody).has_only_the_blocker()
+
+
+def test_an_empty_version_2_is_blocked():
+    host = standalone()
+    expect(not (host.has(new=["ours"]).data / "version-2").exists(), "Apache has never been here")
+    (host.data / "version-2").mkdir()
+    host.has("ours").has_only_the_blocker()
 
 
 def test_apache_has_run_again():
@@ -259,7 +389,9 @@ def test_apaches_members_are_replaced_in_place():
         names.add(f"port{member.client_port}")
         expect(member.launch().names(f"port{member.client_port}") == names and "RK1602" in member.words, member.words)
     for member in members:
+        until("the move of Apache's files", lambda it=member: "RK1606" in it.words)
         member.stop()
+        member.has_only_the_blocker()
     # As after an upgrade from release 0.1.
     (members[0].data / "ringkeeper/apache-zxid").unlink()
     for member in members:
@@ -272,12 +404,13 @@ def test_a_take_over_is_finished_after_a_crash():
         host = standalone().copy(apache()[0], "version-2")
         for name in "acceptedEpoch", "currentEpoch":
             (host.data / "version-2" / name).write_text("7")
-        host.convert()
+        host.imported_by_0_8()
+        for file in host.data.glob("ringkeeper/*Epoch"):
+            file.unlink()
         for name in renamed:
             (host.directory / name / "version-2").rename(host.directory / name / "version-2.imported-3")
         host.has("old", words=[BINARY, "container"], env={"ZOO_CONF_DIR": str(host.directory)})
-        left = [str(it.relative_to(host.directory)) for it in host.directory.glob("*/version-2/*")]
-        expect(left == ["data/version-2/log.7fffffffffffffff"], f"Apache's folders have {left}")
+        host.has_only_the_blocker()
         expect(renamed or (host.data / "ringkeeper/acceptedEpoch").read_text() == "7", "the epochs are not taken over")
 
 

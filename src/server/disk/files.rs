@@ -3,7 +3,7 @@
 //! ```text
 //!   <dataDir>/ringkeeper/lock                    holds the server's pid; the server locks it and the directory
 //!   <dataDir>/ringkeeper/snapshot.<16 hex>       the state at that zxid
-//!   <dataDir>/ringkeeper/apache-zxid             where Apache's left-over files end; see `convert/beside.rs`
+//!   <dataDir>/ringkeeper/apache-zxid             what is known of Apache's files; see `convert/beside.rs`
 //!   <dataLogDir>/ringkeeper/journal.<16 hex>     a segment; a closed one may be packed
 //!   .../has-journal, .../identity                see `progress.rs`, `identity.rs`
 //!   .../replaced.<16 hex>/                       replaced data (`set_aside.rs`); never read

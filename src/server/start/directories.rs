@@ -1,16 +1,17 @@
 //! Decides whether a server may start on its directories, before anything in them is created or changed.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ringkeeper_config::Config;
-use ringkeeper_convert::beside::{self, Beside};
+use ringkeeper_convert::{Beside, Volume, Warning};
 use ringkeeper_sys::layout::{self, Contents, HOW_TO_MOVE, LayoutError};
-use ringkeeper_wire::base::Zxid;
 
-use crate::disk::advice::error_with_advice;
 use crate::disk::files::DataDirs;
 use crate::disk::identity::{self, IdentityError};
 use crate::disk::loss_monitor;
+
+const JOIN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a server cannot start on its data.
 #[derive(Debug)]
@@ -46,10 +47,13 @@ impl From<IdentityError> for DataError {
 }
 
 /// The state of the directories of a server that may start.
+#[derive(Clone)]
 pub(super) struct DirectoryState {
     data_dir: PathBuf,
-    /// Whether Apache ZooKeeper's files are here, and if so whether alone, or older or newer than ringkeeper's.
+    log_dir: PathBuf,
+    /// How Apache ZooKeeper's files relate to ringkeeper's.
     apache: Beside,
+    epoch_at_start: u32,
     /// A snapshot exists. If a progress file names a segment, journal files exist too.
     has_data: bool,
     /// Flag files left by an earlier process whose data vanished (`disk/loss_monitor.rs`).
@@ -88,14 +92,17 @@ impl DirectoryState {
         refuse_journal_left_behind(&dirs)?;
         let found = DirectoryState {
             data_dir: data_dir.clone(),
-            apache: beside::compare_histories(data_dir, log_dir, Some(&dirs)),
+            log_dir: log_dir.clone(),
+            apache: Volume::of(data_dir, log_dir)
+                .judge(&dirs)
+                .map_err(|it| DataError::new(it.code(), it.to_string()))?,
+            epoch_at_start: current_epoch(data_dir),
             has_data: Contents::of(dirs.snapshot_folder()).snapshots
                 && (Contents::of(dirs.journal_folder()).journal || matches!(dirs.segment_in_progress_file(), Ok(None))),
             loss_flags: loss_monitor::loss_flags(&dirs),
         };
         let is_standalone = config.ensemble.is_none();
         match (found.apache, found.loss_flags.first()) {
-            (Beside::Newer(zxid), _) => Err(DataError::new(beside::NEWER_CODE, beside::newer_text(data_dir, zxid))),
             (Beside::Alone(_), _) if is_standalone => Err(DataError::new(
                 "RK1603",
                 format!(
@@ -124,24 +131,19 @@ impl DirectoryState {
         matches!(self.apache, Beside::Alone(_)) || !self.loss_flags.is_empty()
     }
 
-    /// Logs the findings, and records on disk that Apache's files are leftovers. The directories must be locked.
+    /// Logs the findings, and takes the directories from Apache. They must be locked.
     pub(super) fn record(&self) {
-        match self.apache {
-            Beside::Alone(zxid) => {
-                tracing::warn!(
-                    code = "RK1602",
-                    "the data here is Apache ZooKeeper's: this member does not vote, and waits for a leader to send it the \
-                     data. If no leader is left, stop this member, move the directory `ringkeeper` away, and run \
-                     `ringkeeper import`"
-                );
-                self.note_as_old(zxid);
-            }
-            Beside::Older(zxid) => {
-                tracing::info!(%zxid, "Apache's files in version-2 are left over, and are not used");
-                self.note_as_old(zxid);
-            }
-            Beside::Nothing | Beside::Newer(_) | Beside::Unknown => {}
+        if matches!(self.apache, Beside::Alone(_)) {
+            tracing::warn!(
+                code = "RK1602",
+                "the data here is Apache ZooKeeper's: this member does not vote, and waits for a leader to send it the \
+                 data. If no leader is left, stop this member, move the directory `ringkeeper` away, and run \
+                 `ringkeeper import`"
+            );
         }
+        self.claim(self.apache);
+        let dirs = DataDirs::new(&self.data_dir, &self.log_dir);
+        Volume::of(&self.data_dir, &self.log_dir).watch_adopted(&dirs).into_iter().for_each(log_warning);
         for flag in &self.loss_flags {
             let what = match self.has_data {
                 true => "there is data again. If it is from a copy, the writes since the copy are not in it",
@@ -154,12 +156,36 @@ impl DirectoryState {
         }
     }
 
-    fn note_as_old(&self, zxid: Zxid) {
-        if let Err(error) = beside::note_as_old(&self.data_dir, zxid) {
-            let error = error_with_advice(&self.data_dir.join(layout::OURS), &error);
-            tracing::warn!(code = "RK2106", "cannot write the file apache-zxid: {error}");
+    /// If this member has only Apache's files, claims the directories as soon as a leader has sent it the data. The next
+    /// start does that too.
+    pub(super) fn claim_after_joining(&self) {
+        let Beside::Alone(zxid) = self.apache else { return };
+        let state = self.clone();
+        let wait_and_claim = move || {
+            // A member stores its leader's epoch once it has that leader's data on disk.
+            while current_epoch(&state.data_dir) <= state.epoch_at_start {
+                std::thread::sleep(JOIN_CHECK_INTERVAL);
+            }
+            state.claim(Beside::Older(zxid));
+        };
+        if let Err(error) = std::thread::Builder::new().name("apache-files".into()).spawn(wait_and_claim) {
+            tracing::warn!(code = "RK1302", %error, "cannot start the thread that blocks Apache: the next start does that");
         }
     }
+
+    fn claim(&self, found: Beside) {
+        let volume = Volume::of(&self.data_dir, &self.log_dir);
+        volume.claim(found, &mut |line| tracing::info!("{line}")).into_iter().for_each(log_warning);
+    }
+}
+
+fn current_epoch(data_dir: &Path) -> u32 {
+    let text = std::fs::read_to_string(data_dir.join(layout::OURS).join("currentEpoch"));
+    text.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+}
+
+fn log_warning(Warning { code, text }: Warning) {
+    tracing::warn!(code, "{text}");
 }
 
 fn is_unreadable(dirs: &DataDirs) -> bool {

@@ -10,10 +10,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::thread::sleep;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use ringkeeper_config::{Config, Request};
-use ringkeeper_convert::{ExportOptions, blocker, check_export, mark_as_migrating, secret_in_force};
+use ringkeeper_convert::{ExportOptions, Volume, check_export, mark_as_migrating, secret_in_force};
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::durable;
 use ringkeeper_sys::{errln, outln};
@@ -57,7 +57,7 @@ pub(super) fn back(host: &mut Host) -> Outcome {
         replace_apache_dirs(host, suffix)?;
         set_ringkeeper_dirs_aside(host, suffix)?;
     }
-    blocker::remove(&host.blocker_dir())?;
+    host.adopted().unblock()?;
     start_apache(host)?;
     units::reset_ringkeeper_unit(&host.ringkeeper_dirs()[0])?;
     for unit in units::dependents(RINGKEEPER_UNIT) {
@@ -75,20 +75,12 @@ pub(super) fn back(host: &mut Host) -> Outcome {
     Ok(())
 }
 
-/// Whether any file in Apache's data directories, except the blocker file, was modified after `time`.
-pub(super) fn has_written_since(host: &Host, time: SystemTime) -> bool {
-    let files = host.apache_dirs().into_iter().flat_map(fs::read_dir).flatten().flatten();
-    files
-        .filter(|it| it.file_name() != blocker::NAME)
-        .any(|it| it.metadata().and_then(|it| it.modified()).is_ok_and(|it| it > time))
-}
-
-/// Fails if Apache has run since the import, because each server may then have data that the other lacks.
+/// Fails if Apache has run since the import, or its files were restored. Each server may then have data that the other
+/// lacks.
 pub(super) fn fail_if_apache_ran_again(host: &Host) -> Result<(), String> {
-    let imported_at = fs::metadata(host.import_flag()).and_then(|it| it.modified()).map_err(at(&host.import_flag()))?;
-    if has_written_since(host, imported_at) {
-        let [snapshot_dir, _] = host.ringkeeper_dirs();
-        return Err(format!("Apache has run since the import. To keep its data, move {} away", snapshot_dir.display()));
+    if !host.adopted().new_files().is_empty() {
+        let ours = Volume::of(&host.args.data_dir, host.args.journal_dir());
+        return Err(ours.unimported([&host.apache.data_dir, &host.apache.log_dir]).to_string());
     }
     match host.apache_process() {
         Some(process) => {
@@ -230,7 +222,7 @@ fn replace_apache_dirs(host: &Host, suffix: i64) -> Result<(), String> {
         fs::create_dir_all(&logs).map_err(at(&logs))?;
         copy_owner(&logs, &snapshots)?;
     }
-    remove(&with_suffix(&logs, suffix).join(blocker::NAME))
+    ringkeeper_convert::blocker::remove(&with_suffix(&logs, suffix)).map_err(|error| error.to_string())
 }
 
 fn set_ringkeeper_dirs_aside(host: &mut Host, suffix: i64) -> Result<(), String> {

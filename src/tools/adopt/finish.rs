@@ -95,7 +95,7 @@ impl Finish {
         if let Some([data, journal]) = disks::configured(&args.zoo_cfg()) {
             (args.data_dir, args.data_log_dir) = (data, Some(journal));
         }
-        let has_data = [args.data_dir.join(super::host::IMPORT_FLAG_NAME), args.data_dir.join("ringkeeper")]
+        let has_data = [args.data_dir.join(ringkeeper_convert::adopted::FLAG), args.data_dir.join("ringkeeper")]
             .iter()
             .all(|it| it.exists());
         // Early releases did not save their progress. A host that they migrated still shows the initial phase,

@@ -1,8 +1,8 @@
 //! The steps of `adopt` that lead to ringkeeper: `prepare`, then either `move`, or `stop` and `start`.
 //!
 //! The saved phase goes from `Apache` through `Stopping` and `Stopped` to `Moved`. After the import, the *blocker file*
-//! keeps Apache from starting with outdated data. It is an invalid log file. The import flag, an empty file, is written
-//! last.
+//! keeps Apache from starting with outdated data. It is an invalid log file. The import flag is written last
+//! (`convert/adopted.rs`).
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use std::time::Duration;
 use crate::error::CommandError;
 use ringkeeper_client::Answer;
 use ringkeeper_config::{Config, Request};
-use ringkeeper_convert::blocker;
 use ringkeeper_convert::running::{self, Running};
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::Zxid;
@@ -305,6 +304,9 @@ pub(super) fn start(host: &mut Host, quorum: Quorum) -> Outcome {
         import(host)?;
     }
     if host.record.phase != Phase::Finished {
+        // The operator may have discarded a restore, and the blocker with it.
+        host.adopted().block()?;
+        host.adopted().record()?;
         host.save_phase(Phase::Moved)?;
     }
     let config = load_ringkeeper_config(host)?;
@@ -331,14 +333,13 @@ pub(super) fn start(host: &mut Host, quorum: Quorum) -> Outcome {
     Ok(())
 }
 
-/// Converts Apache's data, and writes the blocker file and the import flag. The result of an interrupted import is
-/// renamed first.
+/// Converts Apache's data, and writes the blocker file. The result of an interrupted import is renamed first.
 fn import(host: &Host) -> Outcome {
     let Host { apache, args, .. } = host;
     let ringkeeper_dirs = host.ringkeeper_dirs();
     let suffix = unused_timestamp_suffix(&ringkeeper_dirs);
     ringkeeper_dirs.iter().try_for_each(|unfinished| set_aside(unfinished, suffix))?;
-    blocker::remove(&host.blocker_dir())?;
+    host.adopted().unblock()?;
     let started_at = std::time::SystemTime::now();
     let options = rehearsal::import_options(host);
     let progress = &mut |line: &str| errln!("{line}");
@@ -362,16 +363,15 @@ fn import(host: &Host) -> Outcome {
     }
     ringkeeper_convert::mark_as_migrating(&args.data_dir)?;
     copy_epochs_and_owner(&ringkeeper_dirs[0], &host.apache_dirs()[0], &args.data_dir)?;
-    blocker::place(&host.blocker_dir())?;
+    host.adopted().block()?;
     let advice = "Apache was started during the import: run the step stop again";
     let unchanged =
-        refuse_running_apache(host, advice).and_then(|()| match super::back::has_written_since(host, started_at) {
+        refuse_running_apache(host, advice).and_then(|()| match host.adopted().has_changed_since(started_at) {
             true => Err(format!("Apache's files have changed. {advice}")),
             false => Ok(()),
         });
     if unchanged.is_err() {
-        blocker::remove(&host.blocker_dir())?;
+        host.adopted().unblock()?;
     }
-    unchanged?;
-    Ok(write(&host.import_flag(), b"", 0o644)?)
+    Ok(unchanged?)
 }

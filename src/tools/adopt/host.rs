@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ringkeeper_config::Config;
+use ringkeeper_convert::adopted::{self, Adopted};
 use ringkeeper_sys::durable::{self, Draft};
 
 use super::account::Account;
@@ -14,9 +15,6 @@ use super::installation::Installation;
 use super::process::Process;
 use super::record::{Phase, Record};
 use super::{AdoptArgs, Outcome, Step, absolute, at};
-
-/// See [`Host::import_flag`].
-pub(super) const IMPORT_FLAG_NAME: &str = "imported";
 
 pub(super) struct Host {
     pub args: AdoptArgs,
@@ -38,8 +36,8 @@ impl Host {
         }
         // `finish` may have asked the operator to move the data since the plan was written.
         if let Some([data, journal]) = super::disks::configured(&args.zoo_cfg())
-            && data.join(IMPORT_FLAG_NAME).exists()
-            && !args.data_dir.join(IMPORT_FLAG_NAME).exists()
+            && data.join(adopted::FLAG).exists()
+            && !args.data_dir.join(adopted::FLAG).exists()
         {
             (args.data_dir, args.data_log_dir) = (data, Some(journal));
         }
@@ -82,16 +80,14 @@ impl Host {
         self.apache.dirs()
     }
 
-    /// The directory that gets the blocker: the one with Apache's logs.
-    pub(super) fn blocker_dir(&self) -> PathBuf {
-        let [_, logs] = self.apache_dirs();
-        logs
+    pub(super) fn adopted(&self) -> Adopted {
+        Adopted::new(&self.args.data_dir, &absolute(&self.apache.data_dir), &absolute(&self.apache.log_dir))
     }
 
     /// The file that shows that ringkeeper has the newest data. It is created after the import, and removed on a return
     /// to Apache. All releases use the same name.
     pub(super) fn import_flag(&self) -> PathBuf {
-        self.args.data_dir.join(IMPORT_FLAG_NAME)
+        self.args.data_dir.join(adopted::FLAG)
     }
 
     /// Whether the data has been imported. Fails if the record says that it has, but the flag file is missing.
@@ -200,12 +196,7 @@ pub(super) fn set_aside(dir: &Path, suffix: i64) -> Result<(), String> {
 /// so that the member does not forget which epoch it has accepted. Then gives the files to the owner of
 /// `owner_reference`.
 pub(super) fn copy_epochs_and_owner(dir: &Path, source: &Path, owner_reference: &Path) -> Result<(), String> {
-    for name in ["acceptedEpoch", "currentEpoch"] {
-        let file = source.join(name);
-        if file.exists() {
-            write(&dir.join(name), &fs::read(&file).map_err(at(&file))?, 0o640)?;
-        }
-    }
+    ringkeeper_convert::copy_epochs(source, dir).map_err(|error| error.to_string())?;
     copy_owner(dir, owner_reference)?;
     File::open(dir).and_then(|it| Ok(rustix::fs::syncfs(it)?)).map_err(at(dir))
 }

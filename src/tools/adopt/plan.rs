@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::error::CommandError;
 use ringkeeper_config::{Config, Machine, Place, jvm};
-use ringkeeper_convert::Holdings;
+use ringkeeper_convert::{BACKUP_ADVICE, Holdings};
 use ringkeeper_sys::{out, outln};
 use ringkeeper_wire::base::PeerAddress;
 
@@ -222,7 +222,9 @@ pub(super) fn obstacles(apache: &Installation, args: &AdoptArgs, record: &Record
         found.extend(process_config_mismatch(apache));
         let unit = record.unit.as_ref().map_or(&args.unit, |it| &it.name);
         found.extend(not_inspected_warning(apache, record).and_then(|_| unread_flags(apache, unit)));
-        found.extend(apache.process.and_then(|it| units::service_needing_confirmation(it, &args.unit)).map(|unit| {
+        // An interrupted step may have left the unit stopping. Its wrapper is then gone before Apache is.
+        let confirmed = if record.phase == Phase::Apache { &args.unit } else { unit };
+        found.extend(apache.process.and_then(|it| units::service_needing_confirmation(it, confirmed)).map(|unit| {
             format!("Apache runs in {unit} beside other programs. If all of them may be stopped, give --unit {unit}. Otherwise start Apache outside that unit")
         }));
     }
@@ -310,7 +312,8 @@ fn instructions(apache: &Installation, args: &AdoptArgs) -> Vec<String> {
     let finish = "`sh PLAN finish` ends the migration, and may restart ringkeeper. Then Apache can be removed. `back` works only until then.";
     let places =
         format!("The data goes to {}, and the journal to {}.", args.data_dir.display(), args.journal_dir().display());
-    steps.iter().chain([&back, &finish]).map(|step| (*step).to_owned()).chain([places]).collect()
+    let backups = format!("{}.", BACKUP_ADVICE.replace(". ", ".\n"));
+    steps.iter().chain([&back, &finish]).map(|step| (*step).to_owned()).chain([places, backups]).collect()
 }
 
 /// The address at which `ok-to-stop` reaches this member. A TLS-only server is reached by its server.N name, because

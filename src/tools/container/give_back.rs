@@ -36,8 +36,8 @@ pub(super) fn run(options: ExportOptions) -> Outcome {
     let [data_dir, journal_dir] = &data_dirs(&layout)?;
     let (apache_log_dir, media) =
         (layout.apache_log_dir().unwrap_or(journal_dir), &DataDirs::new(data_dir, journal_dir));
-    let volume = Volume { data_dir, journal_dir, apache_log_dir, media };
-    let report = ringkeeper_convert::give_back(&volume, options, &mut |line| errln!("{line}"))
+    let volume = Volume { data_dir, journal_dir, apache_log_dir };
+    let report = ringkeeper_convert::give_back(&volume, media, options, &mut |line| errln!("{line}"))
         .map_err(|error| crate::convert::with_ttl_hint(error.into()))?;
     if let Some(report) = report {
         outln!("{report}");

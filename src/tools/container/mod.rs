@@ -39,7 +39,7 @@ use layout::Layout;
 use ringkeeper_config::environment::{Environment, Written};
 use ringkeeper_config::thread_plan::{DEFAULT_SHARDS_MAX, names_cpus};
 use ringkeeper_config::{Config, ConfigError, Machine, Place, Request, Setting};
-use ringkeeper_convert::{ConvertError, ExportOptions, Holdings, ImportOptions, TakeOver, Volume};
+use ringkeeper_convert::{ConvertError, ExportOptions, Holdings, ImportOptions, Volume, Warning};
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_sys::layout::check_roles;
@@ -174,20 +174,15 @@ fn prepare() -> Outcome<Request> {
     request.defaults.extend(flags);
     let (data, journal) = (&config.journal.data_dir, &config.journal.data_log_dir);
     check_volumes(data, journal)?;
+    if matches!(layout, Layout::Written(..)) && environment().take("ZOO_DATA_LOG_DIR")?.is_none() {
+        explain_guessed_journal(data, journal);
+    }
     let options = ImportOptions { trust_empty: config.journal.trust_empty, ..ImportOptions::default() };
     let (apache_log_dir, media) = (layout.apache_log_dir().unwrap_or(journal), &DataDirs::new(data, journal));
-    let volume = Volume { data_dir: data, journal_dir: journal, apache_log_dir, media };
-    match ringkeeper_convert::take_over(&volume, &options, &mut |line| tracing::info!("{line}"))? {
-        TakeOver::Imported(report) => {
-            report.to_string().lines().for_each(|line| tracing::info!("taking over Apache's data: {line}"));
-        }
-        TakeOver::Unchanged => {}
-        TakeOver::Unblocked(error) => {
-            tracing::warn!(
-                code = "RK1610",
-                "cannot keep Apache from starting on this volume without its data: {error}"
-            );
-        }
+    let volume = Volume { data_dir: data, journal_dir: journal, apache_log_dir };
+    let warning = ringkeeper_convert::take_over(&volume, media, &options, &mut |line| tracing::info!("{line}"))?;
+    if let Some(Warning { code, text }) = warning {
+        tracing::warn!(code, "{text}");
     }
     // If the tree is new, restrict its root ACL to the configured users once the server is up.
     owners::spawn_if_needed(&config, &generated.owners, !Holdings::of(data, journal)?.ours)?;
@@ -221,6 +216,27 @@ fn check_volumes(data: &Path, journal: &Path) -> Result<(), ConvertError> {
         );
     }
     Ok(())
+}
+
+/// Says how to decide what the table of mounts leaves open.
+fn explain_guessed_journal(data: &Path, journal: &Path) {
+    let volumes = Volumes::find();
+    let is_unknown = |dir: &&Path| volumes.lifetime(dir) == Lifetime::Unknown && !volumes.share_a_mount(data, dir);
+    if is_unknown(&journal) {
+        tracing::warn!(
+            code = "RK1510",
+            "the journal is in {0}, and this runtime does not show whether that volume outlasts the container. If it \
+             does, set ZOO_DATA_LOG_DIR={0}",
+            journal.display()
+        );
+    } else if let Some(dir) = directories::known_log_dirs().find(is_unknown) {
+        tracing::info!(
+            "the journal is in {0}, because this runtime does not show whether {1} outlasts the container. To keep it \
+             there, set ZOO_DATA_LOG_DIR={1}",
+            journal.display(),
+            dir.display()
+        );
+    }
 }
 
 /// The configuration that the server in this container has loaded; `None` if there is none.

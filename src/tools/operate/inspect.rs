@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ringkeeper_config::{Config, Request};
-use ringkeeper_convert::beside::{self, Beside};
+use ringkeeper_convert::Volume;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_sys::{errln, output};
 use serde::Serialize;
@@ -105,9 +105,9 @@ fn print(args: &InspectArgs, out: &mut LineWriter) -> Outcome {
     if is_directory && disk.logs()?.is_empty() {
         contents.remarks.push("there is no journal here; if the server has a dataLogDir, give --data-log-dir".into());
     }
-    // The directory may hold both products' files. Warn if Apache's have newer transactions.
-    if let Beside::Newer(zxid) = beside::compare_histories(&disk.data_dir, &disk.log_dir, Some(&disk.dirs())) {
-        contents.remarks.push(format!("{} [{}]", beside::newer_text(&disk.data_dir, zxid), beside::NEWER_CODE));
+    // The directory may hold both products' files. Warn if Apache's are no leftovers.
+    if let Err(error) = Volume::of(&disk.data_dir, &disk.log_dir).judge(&disk.dirs()) {
+        contents.remarks.push(format!("{error} [{}]", error.code()));
     }
     if args.znodes.is_some() {
         contents.remarks.iter().for_each(|remark| errln!("note: {remark}"));
