@@ -251,12 +251,10 @@ def test_the_way_back_from_an_import_in_place():
 
 def test_leftovers_of_the_last_release_are_moved_away():
     ours = standalone().copy(apache()[0], "version-2").imported_by_0_8()
-    host = standalone().copy(ours, "version-2").copy(ours, "ringkeeper")
+    host, note = standalone().copy(ours, "version-2"), (ours.data / "ringkeeper/apache-zxid").read_text()
     expect("RK16" not in ours.has("old", new=["ours"]).words, ours.words)
     ours.has_only_the_blocker()
     # The same after that release has served.
-    note = (host.data / "ringkeeper/apache-zxid").read_text()
-    host.move_away("ringkeeper")
     (host.copy(ours, "ringkeeper").data / "ringkeeper/apache-zxid").write_text(note)
     expect("RK1606" in host.has("old", "ours").words and "imported-" not in host.words, host.words)
     host.has_only_the_blocker()
@@ -316,6 +314,7 @@ def test_leftovers_that_cannot_be_moved_never_stop_a_start():
     host = standalone().copy(apache()[0], "version-2").imported_by_0_8()
     (host.data_log / "ringkeeper").mkdir()
     run("chown", "-R", "65534", host.data / "ringkeeper", host.data_log / "ringkeeper")
+    run("chown", "-R", "65533", *host.directory.glob("*/version-2"))
     run("chmod", "-R", "a+rX", host.directory)
     as_nobody = {"words": [shutil.copy(BINARY, scratch()), "serve", host.cfg], **NOBODY}
     expect("RK1610" in host.has("old", new=["ours"], **as_nobody).words, host.words)
