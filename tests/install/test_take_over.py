@@ -316,6 +316,28 @@ def test_a_kill_at_any_point_of_the_way_back(pods, has_log_volume):
         survives(pod, {"before", "after"})
 
 
+def serves_plainly(pod, binary, *names, new=()):
+    pod.kind = "ringkeeper"
+    assert pod.launch((), [binary, "serve", pod.cfg]).names(*new) == {*names, *new}, pod.words
+    pod.stop()
+
+
+def test_the_last_release_shares_a_directory_that_was_imported_in_place(pods):
+    pod, old = pods(1, has_log_volume=True), released.binary(released.LAST)
+    dirs = ["--data-dir", pod.data, "--data-log-dir", pod.data_log]
+    pod.has(APACHE, new=["before"])
+    run(old, "import", pod.data, "--apache-log-dir", pod.data_log, *dirs)
+    names = ["before"]
+    # Each release starts after the other, with and without an export in between.
+    for exporter, binary in (None, old), (None, BINARY), (old, old), (None, BINARY), (BINARY, old), (None, BINARY), (old, BINARY):
+        if exporter:
+            run(exporter, "export", *dirs, pod.data)
+        serves_plainly(pod, binary, *names, new=[name := f"n{len(names)}"])
+        names.append(name)
+        assert binary == old or (pod.data / BLOCKER).exists()
+    pod.refuses(APACHE)
+
+
 @pytest.mark.parametrize("has_log_volume", [False, True])
 def test_the_last_release_shares_the_volume(pods, has_log_volume):
     old = released.binary(released.LAST)
