@@ -142,10 +142,7 @@ fn boot_and_serve(
             start_placement_checks(&placer, &machines);
             reloader.start();
         },
-        |_, _| {
-            directory_state.claim_after_joining();
-            audit_log.into_iter().for_each(|audit_log| audit_log.on_started());
-        },
+        |_, _| audit_log.into_iter().for_each(|audit_log| audit_log.on_started()),
     )
 }
 

@@ -53,7 +53,6 @@ pub(super) struct DirectoryState {
     log_dir: PathBuf,
     /// How Apache ZooKeeper's files relate to ringkeeper's.
     apache: Beside,
-    epoch_at_start: u32,
     /// A snapshot exists. If a progress file names a segment, journal files exist too.
     has_data: bool,
     /// Flag files left by an earlier process whose data vanished (`disk/loss_monitor.rs`).
@@ -96,7 +95,6 @@ impl DirectoryState {
             apache: Volume::of(data_dir, log_dir)
                 .judge(&dirs)
                 .map_err(|it| DataError::new(it.code(), it.to_string()))?,
-            epoch_at_start: current_epoch(data_dir),
             has_data: Contents::of(dirs.snapshot_folder()).snapshots
                 && (Contents::of(dirs.journal_folder()).journal || matches!(dirs.segment_in_progress_file(), Ok(None))),
             loss_flags: loss_monitor::loss_flags(&dirs),
@@ -142,6 +140,7 @@ impl DirectoryState {
             );
         }
         self.claim(self.apache);
+        self.claim_after_joining();
         let dirs = DataDirs::new(&self.data_dir, &self.log_dir);
         Volume::of(&self.data_dir, &self.log_dir).watch_adopted(&dirs).into_iter().for_each(log_warning);
         for flag in &self.loss_flags {
@@ -158,12 +157,12 @@ impl DirectoryState {
 
     /// If this member has only Apache's files, claims the directories as soon as a leader has sent it the data. The next
     /// start does that too.
-    pub(super) fn claim_after_joining(&self) {
+    fn claim_after_joining(&self) {
         let Beside::Alone(zxid) = self.apache else { return };
-        let state = self.clone();
+        let (state, epoch_at_start) = (self.clone(), current_epoch(&self.data_dir));
         let wait_and_claim = move || {
             // A member stores its leader's epoch once it has that leader's data on disk.
-            while current_epoch(&state.data_dir) <= state.epoch_at_start {
+            while current_epoch(&state.data_dir) <= epoch_at_start {
                 std::thread::sleep(JOIN_CHECK_INTERVAL);
             }
             state.claim(Beside::Older(zxid));
