@@ -66,10 +66,8 @@ impl Console {
             // If the stores are unusable for outgoing connections, try plaintext. The error then shows that TLS is
             // required.
             let options = |settings: Option<&tls::Settings>| {
-                // `into_client` works only for `PeerKind::Members`, so open this port's stores as that kind.
-                let settings = settings.map(|it| tls::Settings { others: tls::PeerKind::Members, ..it.clone() });
-                let tls =
-                    settings.and_then(|it| tls::Context::open(&it, &|path| std::fs::read(path)).ok()?.into_client());
+                let open = |it| tls::Context::open_for_calling(it, &|path| std::fs::read(path)).ok()?.into_client();
+                let tls = settings.and_then(open);
                 Options::new("localhost")
                     .map(|plain| Options { tls, connect_timeout: STATUS_TIMEOUT, ..plain })
                     .map_err(bad_request)

@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use ringkeeper_auth::tls::ClientAuth;
+use ringkeeper_auth::tls::{ClientAuth, Side};
 use ringkeeper_state::mail::{Audited, Outcome, SurveyKind};
 use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_state::tree::auth::{digest_ids, sasl_ids, x509_ids};
@@ -71,7 +71,8 @@ impl Control {
     pub fn shares_client_trust_store(&self) -> bool {
         let (clients, members) = (&self.config.client.secure.tls, &self.config.quorum.secure.tls);
         let admin = self.config.http.admin.as_ref().and_then(|port| port.tls.as_ref()).unwrap_or(members);
-        clients.trust_store.location == admin.trust_store.location && clients.revoked == admin.revoked
+        clients.trust_store_of(Side::Server).0.location == admin.trust_store_of(Side::Server).0.location
+            && clients.revoked == admin.revoked
     }
 
     /// The access rules for the identities that the caller would have at a client port.

@@ -109,7 +109,7 @@ impl Findings {
 
     /// Opens the TLS stores and Kerberos keytabs, and describes the logins of clients and members.
     fn check_stores_and_logins(&mut self, config: &Config) {
-        let secure = &config.client.secure;
+        let (secure, error_count) = (&config.client.secure, self.errors.len());
         let https = config.http.admin.iter().chain(&config.http.metrics).filter_map(|port| port.tls.as_ref());
         // Do not report twice on stores that an HTTPS port shares with the client port.
         let https = https.filter(|tls| !secure.is_on() || **tls != secure.tls);
@@ -126,6 +126,10 @@ impl Findings {
                 }
                 Err(error) => self.errors.push(error),
             }
+        }
+        // The server does not need this store, but commands and the console call its client port with it.
+        if secure.is_on() && secure.tls.client_key_store.location.is_some() && self.errors.len() == error_count {
+            self.warnings.extend(crate::health::client_with_server_stores(&secure.tls).err());
         }
         // With TLS, also report how its implementation differs from Java's.
         self.facts.extend((secure.is_on() || config.members_tls().is_some()).then(unlike_java));
@@ -242,7 +246,7 @@ pub(crate) fn without_admin_port(config: &Config) -> Option<String> {
     config.http.admin.is_none().then(|| format!("{cost}. {}", crate::OPEN_ADMIN_PORT))
 }
 
-/// Checks this member's certificate against its own trust store. Only a warning: other members may have other stores.
+/// Checks this member's certificates against its own trust stores. Only a warning: other members may have other stores.
 fn rejected_by_members(tls_context: &Context, config: &Config) -> Option<String> {
     let mut names = Vec::new();
     for host in config.ensemble.as_ref()?.own.addresses.iter().map(|at| &at.host) {
@@ -253,7 +257,7 @@ fn rejected_by_members(tls_context: &Context, config: &Config) -> Option<String>
             names.extend(ips.iter().map(ToString::to_string).filter(|ip| ip != host));
         }
     }
-    let (why, label) = (tls_context.rejects_itself(&names)?, tls_context.label());
+    let (label, why) = tls_context.rejects_itself(&names)?;
     Some(format!("members with these TLS settings would reject this server ({label}): {why} [RK1203]"))
 }
 

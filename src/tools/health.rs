@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::{CommandError, Outcome};
 use clap::Args;
-use ringkeeper_auth::tls::{Context, PeerKind, Settings};
+use ringkeeper_auth::tls::{Client, Settings};
 use ringkeeper_client::Options;
 use ringkeeper_config::{Config, ConfigError, HttpPort, Request};
 use ringkeeper_sys::{errln, outln};
@@ -82,22 +82,13 @@ fn no_quorum_reason(config: &Config) -> Option<String> {
     Some(format!("server {id} has no leader: {}", reasons.join("; ").replace(char::is_control, "?")))
 }
 
-/// A TLS client that uses the server's own stores to reach a local port. It skips host name verification, because the
-/// certificate need not include the loopback address.
-pub(crate) fn client_with_server_stores(settings: &Settings) -> Result<Option<ringkeeper_auth::tls::Client>, String> {
-    open_as_client(settings).map(Context::into_client)
-}
-
-pub(crate) fn open_as_client(settings: &Settings) -> Result<Context, String> {
-    // Only the TLS settings between members can open outgoing connections, so present these settings as that kind.
-    // Errors would then name `ssl.quorum.*` keys. Replace that prefix with the one that the operator has used.
-    let as_client = Settings { others: PeerKind::Members, dialled_are_named: false, ..settings.clone() };
-    let named_as_configured = |why: String| why.replace(PeerKind::Members.prefix(), settings.others.prefix());
-    Context::open(&as_client, &|path| std::fs::read(path)).map_err(named_as_configured)
+/// A TLS client that uses the server's own stores to reach a local port.
+pub(crate) fn client_with_server_stores(settings: &Settings) -> Result<Client, String> {
+    Client::for_own_port(settings, &|path| std::fs::read(path))
 }
 
 fn get(port: &HttpPort, target: &str) -> Result<Value, String> {
-    let tls = port.tls.as_ref().filter(|_| !port.speaks_plain).map(client_with_server_stores).transpose()?.flatten();
+    let tls = port.tls.as_ref().filter(|_| !port.speaks_plain).map(client_with_server_stores).transpose()?;
     let server = local_address(port.address).to_string();
     let options = Options { tls, connect_timeout: TIMEOUT, ..Options::new(&server)? };
     ringkeeper_remote::http::request(&options, &server, "GET", target).map_err(|error| error.to_string())

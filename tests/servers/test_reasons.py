@@ -95,6 +95,41 @@ def test_host_names_are_verified_once_all_members_have_passed(ensemble: Make, tm
     assert not made[3].serves()
 
 
+def issue(keys: Path, name: str, ca: str, usage: str, hosts: str = NAMES) -> Path:
+    """NAME.pem: a key, and a certificate with one extended key usage from the CA that `cert` has put into the directory `ca`."""
+    names = ",".join(("IP:" if it[0].isdigit() else "DNS:") + it for it in hosts.split(","))
+    extensions = ["basicConstraints=CA:FALSE", f"extendedKeyUsage={usage}", f"subjectAltName={names}"]
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", f"/CN={name}",
+                    "-keyout", "key", "-out", "certificate", "-days", "100", "-CA", f"{ca}/authority.pem", "-CAkey", f"{ca}/authority.key",
+                    *(word for it in extensions for word in ("-addext", it))], cwd=keys, check=True)
+    (keys / f"{name}.pem").write_text((keys / "key").read_text() + (keys / "certificate").read_text())
+    return keys / f"{name}.pem"
+
+
+def test_separate_stores_for_serving_and_for_calling(ensemble: Make, tmp_path: Path) -> None:
+    desk = with_quorum_tls(made := ensemble(start=False), tmp_path)
+    serves, calls = issue(tmp_path, "serves", "old", "serverAuth"), issue(tmp_path, "calls", "new", "clientAuth")
+    unnamed = issue(tmp_path, "unnamed", "new", "clientAuth", "elsewhere")
+    for member in made.members:
+        shutil.copy(serves, tmp_path / f"{member.sid}.pem")
+        own = shutil.copy(unnamed, tmp_path / f"{member.sid}-calls.pem")
+        member.settings += f"ssl.quorum.client.keyStore.location={own}\n"
+        member.settings += f"ssl.quorum.server.trustStore.location={tmp_path}/new/authority.pem\n"
+    made.__enter__()
+    # The served certificates name their hosts, but verifying from now on would lock every caller out.
+    until(desk, ["status"], "GOOD", "Host names are not verified", "ssl.quorum.client.keyStore of server", "(CN=unnamed")
+    assert not any("host names are verified from now on" in it.log.read_text() for it in made.members)
+    for member in made.members:
+        shutil.copy(calls, tmp_path / f"{member.sid}-calls.pem")
+    wait_for("all verify", lambda: all("host names are verified from now on" in it.log.read_text() for it in made.members), 90)
+    made[3].restart()
+    made.settle()
+    report = desk.run("check-config", made[1].cfg)
+    assert "calls with the certificate of CN=calls" in report and "would reject" not in report and "key usage" not in report
+    shutil.copy(issue(tmp_path, "wrong", "new", "serverAuth"), tmp_path / "1-calls.pem")
+    until(desk, ["status"], "rejects the certificate of server 1 (CN=wrong", "ssl.quorum.client.keyStore, which is not meant for this use")
+
+
 def test_rejected_handshakes_prevent_a_quorum(ensemble: Make, tmp_path: Path) -> None:
     desk = with_quorum_tls(made := ensemble(start=False), tmp_path)
     for member in made.members:

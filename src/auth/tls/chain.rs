@@ -25,7 +25,8 @@ use x509_parser::prelude::FromDer;
 
 use super::der::{self, OCTETS, SEQUENCE};
 use super::names::java_name;
-use super::purposes::{self, Side};
+use super::purposes;
+use super::settings::Side;
 
 /// The most signature checks that one peer may cause. A chain with a revocation list at each of six levels needs fewer.
 const SIGNATURES_MAX: usize = 24;

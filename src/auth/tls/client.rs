@@ -8,7 +8,9 @@ use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::sign::SingleCertAndKey;
 
 use super::context::{certified_key, provider};
-use super::settings::{ClientAuth, Settings};
+use super::diagnosis::OwnStores;
+use super::purposes::lacks_extended_usage;
+use super::settings::{ClientAuth, Settings, Side};
 use super::store::Store;
 use super::trust::Trust;
 
@@ -18,6 +20,7 @@ pub struct Client {
     pub(super) config: Arc<ClientConfig>,
     /// The name of the setting that requires host name verification, for error messages. `None` turns verification off.
     pub(super) hostname_setting: Option<&'static str>,
+    pub(super) stores: Arc<OwnStores>,
 }
 
 impl Client {
@@ -40,6 +43,12 @@ impl Client {
             .map_err(|error| error.to_string())?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(trust));
+        let certificate = key_store.as_ref().and_then(|store| store.identity.as_ref()?.chain.first());
+        let stores = Arc::new(OwnStores {
+            trust: "--trust-store".to_owned(),
+            key: "--key-store".to_owned(),
+            is_for_other_side: certificate.is_some_and(|it| lacks_extended_usage(Side::Client, it)),
+        });
         let mut config = match key_store {
             None => builder.with_no_client_auth(),
             Some(store) => {
@@ -51,7 +60,7 @@ impl Client {
             }
         };
         config.resumption = Resumption::disabled();
-        Ok(Client { config: Arc::new(config), hostname_setting })
+        Ok(Client { config: Arc::new(config), hostname_setting, stores })
     }
 
     /// Whether the client has a certificate to present.
@@ -63,6 +72,6 @@ impl Client {
     pub fn resuming(&self) -> Client {
         let mut config = ClientConfig::clone(&self.config);
         config.resumption = Resumption::default();
-        Client { config: Arc::new(config), hostname_setting: self.hostname_setting }
+        Client { config: Arc::new(config), ..self.clone() }
     }
 }

@@ -1,5 +1,6 @@
-//! Builds the rustls configurations for one kind of peer from the TLS settings, the key store and the trust store.
+//! Builds the rustls configurations for one kind of peer from the TLS settings and the stores.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,11 +17,12 @@ use x509_parser::prelude::FromDer;
 
 use super::client::Client;
 use super::der::{self, OCTETS, SEQUENCE};
+use super::diagnosis::OwnStores;
 use super::names::Facts;
-use super::settings::{ClientAuth, PeerKind, Settings, StoreFile};
+use super::settings::{ClientAuth, PeerKind, Settings, Side, StoreFile};
 use super::store::{self, Identity, Store};
 use super::trust::Trust;
-use super::{curves, diagnosis, expiry, groups, pem};
+use super::{curves, diagnosis, expiry, groups, pem, purposes};
 
 /// How long before a certificate expires the warnings start.
 const EXPIRY_WARNING_SECONDS: i64 = 28 * 24 * 3600;
@@ -30,21 +32,56 @@ pub struct Context {
     pub(super) incoming_config: Arc<ServerConfig>,
     /// The configuration for clients that prefer a faster group than P-384 (see `groups.rs`).
     pub(super) incoming_without_p384: Arc<ServerConfig>,
-    /// Only for other members.
-    pub(super) outgoing_config: Option<Arc<ClientConfig>>,
+    /// For outgoing connections. Only a context that was opened for calling has it, and `calling`.
+    pub(super) client: Option<Client>,
     /// `Some` turns on host name verification for incoming connections. It holds the name of the responsible setting,
     /// for error messages.
     pub(super) incoming_hostname_setting: Option<&'static str>,
-    /// The same for outgoing connections.
-    pub(super) outgoing_hostname_setting: Option<&'static str>,
     pub served: Served,
     weaknesses: Vec<String>,
-    /// This server's certificate, followed by its issuers.
-    pub(super) chain: Vec<CertificateDer<'static>>,
-    /// `None` if no peer certificate is ever verified.
-    pub(super) trust: Option<Arc<Trust>>,
-    /// The certificate that expires first, among this server's own and those of its CAs.
+    pub(super) serving: Role,
+    pub(super) calling: Option<Role>,
+}
+
+/// What this server shows and whom it trusts on one side of a handshake.
+pub(super) struct Role {
+    /// The key, with its certificate and that certificate's issuers.
+    pub key: Arc<CertifiedKey>,
+    pub certificate: Facts,
+    /// `certificate`, or that of one of its CAs if it expires earlier.
     first_to_expire: Facts,
+    /// `None` if no peer certificate is ever verified.
+    pub trust: Option<Arc<Trust>>,
+    pub stores: Arc<OwnStores>,
+}
+
+impl Role {
+    fn open(settings: &Settings, side: Side, provider: &CryptoProvider, read: Read<'_>) -> Result<Role, String> {
+        let prefix = settings.others.prefix();
+        let (path, identity) = identity(settings, side, read)?;
+        let describe_error = |error: String| format!("the key in {} cannot be used: {error}", path.display());
+        let certificate = identity.chain.first().and_then(|first| Facts::of(first));
+        let certificate = certificate.ok_or_else(|| describe_error("no certificate belongs to it".to_owned()))?;
+        let stores = OwnStores {
+            trust: format!("{prefix}{}", settings.trust_store_of(side).1),
+            key: format!("{prefix}{}", settings.key_store_of(side).1),
+            is_for_other_side: purposes::lacks_extended_usage(side, &identity.chain[0]),
+        };
+        let key = Arc::new(certified_key(identity, provider).map_err(describe_error)?);
+        // A caller must verify the server's certificate, even with `clientAuth=none`.
+        let trust = if side == Side::Client || settings.client_auth != ClientAuth::None {
+            let (trusted, revoked) = (trusted(settings, side, read)?, revoked(settings, read)?);
+            let trust = Trust::new(trusted, revoked, settings.client_auth, provider);
+            Some(Arc::new(trust.map_err(|error| format!("{}: {error}", stores.trust))?))
+        } else {
+            None
+        };
+        Ok(Role { key, first_to_expire: certificate.clone(), certificate, trust, stores: Arc::new(stores) })
+    }
+
+    fn trusted(&self) -> &[CertificateDer<'static>] {
+        self.trust.as_ref().map_or(&[], |trust| &trust.trusted)
+    }
 }
 
 /// A summary for the operator: the certificate that this server presents, and what it requires of its peers.
@@ -63,7 +100,7 @@ impl Served {
     /// Two lines for the operator, each as (all is well, text). The first describes this server's certificate, and the
     /// second says which peers are accepted. `now` is in seconds since 1970.
     pub fn lines(&self, now: i64) -> Vec<(bool, String)> {
-        let Facts { subject, hosts, valid: (from, to), until, .. } = &self.certificate;
+        let Facts { subject, hosts, .. } = &self.certificate;
         let names = if hosts.is_empty() { "no host".to_owned() } else { hosts.join(", ") };
         let (serves, others) = match self.others {
             PeerKind::Clients => ("TLS serves", "clients"),
@@ -71,12 +108,7 @@ impl Served {
             PeerKind::Operators => ("the AdminServer shows", "callers of the AdminServer"),
             PeerKind::Scrapers => ("the Prometheus provider shows", "scrapers"),
         };
-        let state = match now {
-            _ if now < *from => "which is NOT VALID YET and expires on".to_owned(),
-            _ if now > *to => format!("EXPIRED: {others} will refuse it; it was valid until"),
-            _ if now > to - EXPIRY_WARNING_SECONDS => "which EXPIRES SOON,".to_owned(),
-            _ => "valid until".to_owned(),
-        };
+        let (needs_no_renewal, validity) = validity(&self.certificate, others, now);
         let requirement = match self.client_auth {
             ClientAuth::None => {
                 format!("are not asked for a certificate when they connect ({})", self.others.unasked_by())
@@ -90,12 +122,22 @@ impl Served {
                 format!("{need} show a certificate that {named}is trusted; the trust store has: {first_subjects}{more}")
             }
         };
-        let needs_no_renewal = (*from..to - EXPIRY_WARNING_SECONDS).contains(&now);
         vec![
-            (needs_no_renewal, format!("{serves} the certificate of {subject} for {names}, {state} {until}")),
+            (needs_no_renewal, format!("{serves} the certificate of {subject} for {names}, {validity}")),
             (true, format!("TLS: {others} {requirement}")),
         ]
     }
+}
+
+/// Whether the certificate needs no renewal, and the words for its validity.
+fn validity(Facts { valid: (from, to), until, .. }: &Facts, others: &str, now: i64) -> (bool, String) {
+    let state = match now {
+        _ if now < *from => "which is NOT VALID YET and expires on".to_owned(),
+        _ if now > *to => format!("EXPIRED: {others} will refuse it; it was valid until"),
+        _ if now > to - EXPIRY_WARNING_SECONDS => "which EXPIRES SOON,".to_owned(),
+        _ => "valid until".to_owned(),
+    };
+    ((*from..to - EXPIRY_WARNING_SECONDS).contains(&now), format!("{state} {until}"))
 }
 
 type Versions<'a> = &'a [&'static SupportedProtocolVersion];
@@ -142,115 +184,104 @@ fn client_config(
 type Read<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
 
 impl Context {
-    /// Opens the stores. Errors: which setting or file is wrong, and what to do.
+    /// Opens the stores that a server needs. Errors: which setting or file is wrong, and what to do.
     pub fn open(settings: &Settings, read: Read<'_>) -> Result<Context, String> {
-        let (provider, prefix) = (Arc::new(provider(settings)), settings.others.prefix());
-        let with_key = |path: &Path| read_with_key(path, read);
-        let Some((path, store)) = open(&settings.key_store, &format!("{prefix}keyStore"), &with_key)? else {
-            return Err(format!(
-                "{prefix}keyStore.location is not set: TLS needs a key store with this server's key and certificate"
-            ));
-        };
-        let identity = store
-            .identity
-            .ok_or_else(|| format!("{} has no private key in it ({prefix}keyStore.location)", path.display()))?;
-        let describe_error = |error: String| format!("the key in {} cannot be used: {error}", path.display());
-        let certificate = identity.chain.first().and_then(|first| Facts::of(first));
-        let certificate = certificate.ok_or_else(|| describe_error("no certificate belongs to it".to_owned()))?;
-        let own_chain = identity.chain.clone();
-        let key = Arc::new(certified_key(identity, &provider).map_err(describe_error)?);
+        Context::open_sides(settings, settings.others == PeerKind::Members, read)
+    }
 
-        // A member also connects to other members. It must verify their certificates, even with `clientAuth=none`.
-        let connects_to_peers = settings.others == PeerKind::Members;
-        let trusted = match settings.client_auth {
-            ClientAuth::None if !connects_to_peers => Vec::new(),
-            _ => trusted(settings, read)?,
-        };
-        let all_certs = [&own_chain[..], &trusted].concat();
-        let warnings_for = |store: &str, all: &[CertificateDer<'_>]| -> Vec<String> {
-            all.iter()
-                .filter_map(|it| diagnosis::weakness(it).or_else(|| diagnosis::java_only_feature(it, &all_certs)))
-                .map(|what| format!("{prefix}{store}: {what}"))
-                .collect()
-        };
-        let weaknesses = [warnings_for("keyStore", &own_chain), warnings_for("trustStore", &trusted)].concat();
-        let first_to_expire = expiry::first_to_expire(&own_chain, &trusted).unwrap_or_else(|| certificate.clone());
-        let subjects = trusted.iter().filter_map(|trusted| Facts::of(trusted)).map(|facts| facts.subject).collect();
-        let trust = match trusted.is_empty() {
-            true => None,
-            false => {
-                let trust = Trust::new(trusted, revoked(settings, read)?, settings.client_auth, &provider);
-                Some(Arc::new(trust.map_err(|error| format!("{prefix}trustStore: {error}"))?))
+    /// Like [`Context::open`], but every kind of port also gets the stores for calling such a port.
+    pub fn open_for_calling(settings: &Settings, read: Read<'_>) -> Result<Context, String> {
+        Context::open_sides(settings, true, read)
+    }
+
+    fn open_sides(settings: &Settings, calls: bool, read: Read<'_>) -> Result<Context, String> {
+        let (provider, prefix) = (Arc::new(provider(settings)), settings.others.prefix());
+        let mut serving = Role::open(settings, Side::Server, &provider, read)?;
+        let mut calling = calls.then(|| Role::open(settings, Side::Client, &provider, read)).transpose()?;
+        let authorities = [serving.trusted(), calling.as_ref().map_or(&[], Role::trusted)].concat();
+        for role in [&mut serving].into_iter().chain(&mut calling) {
+            if let Some(first) = expiry::first_to_expire(&role.key.cert, &authorities) {
+                role.first_to_expire = first;
             }
-        };
+        }
         let versions: Vec<_> = settings.protocols.iter().map(|protocol| protocol.version()).collect();
         let no_suite = |error: Error| {
             format!("{prefix}enabledProtocols and {prefix}ciphersuites leave no usable cipher suite: {error}")
         };
-        let outgoing_config = trust.clone().filter(|_| connects_to_peers);
-        let outgoing_config = outgoing_config
-            .map(|trust| client_config(&key, trust, &provider, &versions))
-            .transpose()
-            .map_err(no_suite)?;
-        let verifier = trust.clone().filter(|_| settings.client_auth != ClientAuth::None);
-        let fast = Arc::new(groups::without_p384(&provider));
-        let mut incoming_without_p384 =
-            server_config(key.clone(), verifier.clone(), fast, &versions).map_err(no_suite)?;
-        let incoming_config = server_config(key, verifier, provider, &versions).map_err(no_suite)?;
+        let client = |role: &Role| {
+            let trust = role.trust.clone().expect("a caller verifies");
+            Ok(Client {
+                config: Arc::new(client_config(&role.key, trust, &provider, &versions)?),
+                hostname_setting: settings.dialled_are_named.then_some("ssl.quorum.hostnameVerification"),
+                stores: role.stores.clone(),
+            })
+        };
+        let client = calling.as_ref().map(client).transpose().map_err(no_suite)?;
+        let incoming = |provider| server_config(serving.key.clone(), serving.trust.clone(), provider, &versions);
+        let mut incoming_without_p384 = incoming(Arc::new(groups::without_p384(&provider))).map_err(no_suite)?;
+        let incoming_config = incoming(provider).map_err(no_suite)?;
         // Both configurations must accept each other's session tickets.
         incoming_without_p384.ticketer = incoming_config.ticketer.clone();
-        let (incoming_hostname_setting, outgoing_hostname_setting) = match settings.others {
-            PeerKind::Clients | PeerKind::Operators | PeerKind::Scrapers => ("ssl.clientHostnameVerification", None),
-            PeerKind::Members => ("ssl.quorum.clientHostnameVerification", Some("ssl.quorum.hostnameVerification")),
+        let incoming_hostname_setting = match settings.others {
+            PeerKind::Clients | PeerKind::Operators | PeerKind::Scrapers => "ssl.clientHostnameVerification",
+            PeerKind::Members => "ssl.quorum.clientHostnameVerification",
         };
         Ok(Context {
             incoming_config: Arc::new(incoming_config),
             incoming_without_p384: Arc::new(incoming_without_p384),
-            outgoing_config: outgoing_config.map(Arc::new),
+            client,
             incoming_hostname_setting: settings.callers_are_named.then_some(incoming_hostname_setting),
-            outgoing_hostname_setting: outgoing_hostname_setting.filter(|_| settings.dialled_are_named),
             served: Served {
                 others: settings.others,
-                certificate,
-                trusted: subjects,
+                certificate: serving.certificate.clone(),
+                trusted: serving.trusted().iter().filter_map(|it| Some(Facts::of(it)?.subject)).collect(),
                 client_auth: settings.client_auth,
                 are_named: settings.callers_are_named,
             },
-            weaknesses,
-            chain: own_chain,
-            trust,
-            first_to_expire,
+            weaknesses: weaknesses(&serving, calling.as_ref(), prefix),
+            serving,
+            calling,
         })
     }
 
-    /// The earliest expiry in this server's chain, in seconds since 1970, and which certificate has it.
-    pub fn first_expiry(&self) -> (i64, String) {
-        let (first, prefix) = (&self.first_to_expire, self.served.others.prefix());
-        let place = if *first == self.served.certificate { "the certificate in" } else { "a CA in the chain of" };
-        (first.valid.1, format!("{} ({place} {prefix}keyStore)", first.subject))
+    /// The certificate that expires first among this server's own and those of their CAs, and the role that it has.
+    fn first_to_expire(&self) -> (&Facts, &Role) {
+        let shown = self.calling.iter().filter(|_| self.separate_client_certificate().is_some());
+        let roles = [&self.serving].into_iter().chain(shown);
+        roles.map(|role| (&role.first_to_expire, role)).min_by_key(|it| it.0.valid.1).expect("one is served")
     }
 
-    /// [`Served::lines`], and one more if a CA expires before the served certificate.
+    /// The earliest expiry in this server's chains, in seconds since 1970, and which certificate has it.
+    pub fn first_expiry(&self) -> (i64, String) {
+        let (first, role) = self.first_to_expire();
+        let place = if *first == role.certificate { "the certificate in" } else { "a CA in the chain of" };
+        (first.valid.1, format!("{} ({place} {})", first.subject, role.stores.key))
+    }
+
+    /// [`Served::lines`]. One more describes a separate certificate for calling, and one a CA that expires first.
     pub fn lines(&self, now: i64) -> Vec<(bool, String)> {
-        let (mut lines, (end, name)) = (self.served.lines(now), self.first_expiry());
-        if end < self.served.certificate.valid.1 {
+        let mut lines = self.served.lines(now);
+        if let Some(certificate) = self.separate_client_certificate() {
+            let (needs_no_renewal, validity) = validity(certificate, "members", now);
+            let text = format!("TLS between members calls with the certificate of {}, {validity}", certificate.subject);
+            lines.push((needs_no_renewal, text));
+        }
+        let ((first, role), (end, name)) = (self.first_to_expire(), self.first_expiry());
+        if end < role.certificate.valid.1 {
             let verb = if now > end { "EXPIRED on" } else { "expires first, on" };
-            lines.push((
-                now < end - EXPIRY_WARNING_SECONDS,
-                format!("TLS: {name} {verb} {}", self.first_to_expire.until),
-            ));
+            lines.push((now < end - EXPIRY_WARNING_SECONDS, format!("TLS: {name} {verb} {}", first.until)));
         }
         lines
     }
 
-    /// Warnings about certificates in the stores that Java may accept and ringkeeper refuses.
+    /// Warnings about certificates in the stores that Java may accept and ringkeeper refuses, or that do not fit their side.
     pub fn weaknesses(&self) -> &[String] {
         &self.weaknesses
     }
 
-    /// A client with this server's own key and trust, for the ports of other members. `None` unless opened for members.
+    /// A client with this server's own key and trust, for the ports of other members. `None` unless opened for calling.
     pub fn into_client(self) -> Option<Client> {
-        Some(Client { config: self.outgoing_config?, hostname_setting: self.outgoing_hostname_setting })
+        self.client
     }
 
     /// The rustls server configuration, for ports that another library serves, such as HTTPS.
@@ -260,11 +291,58 @@ impl Context {
 
     /// The files that were read, to be watched.
     pub fn files(settings: &Settings) -> Vec<PathBuf> {
-        let stores = [&settings.key_store, &settings.trust_store].into_iter();
-        let files = stores.flat_map(|store| [store.location.clone(), store.password_path.clone()]);
-        let key = settings.key_store.location.as_deref().and_then(store::key_beside);
-        files.chain([settings.revoked.clone(), key]).flatten().collect()
+        let mut files = vec![settings.revoked.clone()];
+        for side in [Side::Server].into_iter().chain((settings.others == PeerKind::Members).then_some(Side::Client)) {
+            let (key, trust) = (settings.key_store_of(side).0, settings.trust_store_of(side).0);
+            files.extend([key, trust].into_iter().flat_map(|it| [it.location.clone(), it.password_path.clone()]));
+            files.push(key.location.as_deref().and_then(store::key_beside));
+        }
+        BTreeSet::from_iter(files.into_iter().flatten()).into_iter().collect()
     }
+}
+
+impl Client {
+    /// A client for this server's own port. It also trusts the served certificate itself, because the trust store may
+    /// be missing or have only the CA of clients. The certificate need not name the loopback address.
+    pub fn for_own_port(settings: &Settings, read: Read<'_>) -> Result<Client, String> {
+        let mut accepted = identity(settings, Side::Server, read)?.1.chain;
+        accepted.truncate(1);
+        if settings.trust_store_of(Side::Client).0.location.is_some() {
+            accepted.extend(trusted(settings, Side::Client, read)?);
+        }
+        let key = (settings.client_auth != ClientAuth::None).then(|| identity(settings, Side::Client, read));
+        let key = key.transpose()?.map(|(_, identity)| Store { identity: Some(identity), trusted: Vec::new() });
+        Client::new(Store { identity: None, trusted: accepted }, key, None)
+    }
+}
+
+/// The warnings for [`Context::weaknesses`]. A store that both roles use is reported once.
+fn weaknesses(serving: &Role, calling: Option<&Role>, prefix: &str) -> Vec<String> {
+    let roles = || [serving].into_iter().chain(calling);
+    let stores = || roles().flat_map(|it| [(&it.stores.key, &it.key.cert[..]), (&it.stores.trust, it.trusted())]);
+    let all = Vec::from_iter(stores().flat_map(|it| it.1).cloned());
+    let mut warnings = Vec::new();
+    for (name, certificates) in BTreeMap::from_iter(stores()) {
+        let weak = certificates
+            .iter()
+            .filter_map(|it| diagnosis::weakness(it).or_else(|| diagnosis::java_only_feature(it, &all)));
+        warnings.extend(weak.map(|what| format!("{name}: {what}")));
+    }
+    // The key usage does not matter for a certificate that is itself trusted, or that no peer asks for.
+    let is_trusted = |role: &Role| roles().any(|it| it.trusted().contains(&role.key.cert[0]));
+    let uses = [
+        (Some(serving), "serverAuth", "keyStore"),
+        (calling.filter(|_| serving.trust.is_some()), "clientAuth", "client.keyStore"),
+    ];
+    for (role, usage, store) in uses {
+        let Some(role) = role.filter(|it| it.stores.is_for_other_side && !is_trusted(it)) else { continue };
+        warnings.push(format!(
+            "{}: the certificate of {} lacks the extended key usage {usage}, so peers will refuse it; \
+             name one with that usage in {prefix}{store}.location",
+            role.stores.key, role.certificate.subject
+        ));
+    }
+    warnings
 }
 
 pub(super) fn ring_provider() -> CryptoProvider {
@@ -319,21 +397,34 @@ fn open<'a>(file: &'a StoreFile, key: &str, read: Read<'_>) -> Result<Option<(&'
     Ok(Some((path, store)))
 }
 
-fn trusted(settings: &Settings, read: Read<'_>) -> Result<Vec<CertificateDer<'static>>, String> {
-    let prefix = settings.others.prefix();
+/// The key and chain that this server shows on `side`, and their file.
+fn identity<'a>(settings: &'a Settings, side: Side, read: Read<'_>) -> Result<(&'a Path, Identity), String> {
+    let (file, name) = settings.key_store_of(side);
+    let key = format!("{}{name}", settings.others.prefix());
+    let (path, store) = open(file, &key, &|path| read_with_key(path, read))?.ok_or_else(|| {
+        format!("{key}.location is not set: TLS needs a key store with this server's key and certificate")
+    })?;
+    Ok((path, store.identity.ok_or_else(|| format!("{} has no private key in it ({key}.location)", path.display()))?))
+}
+
+/// The certificates that this server trusts on `side`.
+fn trusted(settings: &Settings, side: Side, read: Read<'_>) -> Result<Vec<CertificateDer<'static>>, String> {
+    let (file, name) = settings.trust_store_of(side);
+    let key = format!("{}{name}", settings.others.prefix());
     let (others, or) = match settings.others {
         PeerKind::Members => ("member", String::new()),
+        _ if side == Side::Client => ("server", String::new()),
         others => ("client", format!(", or set {}", others.unasked_by())),
     };
-    let Some((path, store)) = open(&settings.trust_store, &format!("{prefix}trustStore"), read)? else {
+    let Some((path, store)) = open(file, &key, read)? else {
         return Err(format!(
-            "{prefix}trustStore.location is not set, so no {others}'s certificate can be verified: configure a trust store{or}"
+            "{key}.location is not set, so no {others}'s certificate can be verified: configure a trust store{or}"
         ));
     };
     if store.trusted.is_empty() {
         return Err(format!(
             "{} has no trusted certificate in it: add the authority of your {others}s with keytool -importcert \
-             ({prefix}trustStore.location)",
+             ({key}.location)",
             path.display()
         ));
     }

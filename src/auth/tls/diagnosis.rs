@@ -9,8 +9,16 @@ use x509_parser::signature_algorithm::SignatureAlgorithm;
 
 use super::names::java_name;
 
-/// The names of this side's trust store and key store, for messages.
-pub(super) type StoreNames = (&'static str, &'static str);
+/// What messages say about the stores of this side of a connection.
+#[derive(Debug)]
+pub(super) struct OwnStores {
+    /// The name of the trust store.
+    pub trust: String,
+    /// The name of the key store.
+    pub key: String,
+    /// The extended key usage of the certificate does not allow this side. Java's alert does not tell that cause.
+    pub is_for_other_side: bool,
+}
 
 const WEAK_ALGORITHMS: &str =
     "SHA-1, MD5, DSA, RSA below 2048 bits, and curves other than P-256, P-384, P-521 and Ed25519";
@@ -127,7 +135,11 @@ fn in_words(name: &dyn std::fmt::Debug) -> String {
     spaced.trim().to_lowercase()
 }
 
-pub(super) fn explain(error: &Error, (trust, key): StoreNames) -> String {
+pub(super) fn explain(error: &Error, OwnStores { trust, key, is_for_other_side }: &OwnStores) -> String {
+    let wrong_purpose = || {
+        let fault = explain_certificate(&CertificateError::InvalidPurpose, trust);
+        format!("it rejects the certificate in {key}, which {fault}")
+    };
     match error {
         Error::InvalidCertificate(fault) => format!("its certificate {}", explain_certificate(fault, trust)),
         Error::NoCertificatesPresented => {
@@ -142,11 +154,9 @@ pub(super) fn explain(error: &Error, (trust, key): StoreNames) -> String {
             format!("it says that the certificate in {key} is revoked")
         }
         // A ringkeeper server sends this alert for exactly that cause.
-        Error::AlertReceived(Alert::UnsupportedCertificate) => {
-            format!(
-                "it rejects the certificate in {key}, which {}",
-                explain_certificate(&CertificateError::InvalidPurpose, trust)
-            )
+        Error::AlertReceived(Alert::UnsupportedCertificate) => wrong_purpose(),
+        Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown) if *is_for_other_side => {
+            wrong_purpose()
         }
         Error::AlertReceived(Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown) => {
             format!("it rejects the certificate in {key}; its trust store needs that certificate's CA")

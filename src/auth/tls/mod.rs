@@ -47,7 +47,7 @@ pub use issue::{Authority, Holder};
 pub use names::Facts;
 pub use ringkeeper_wire::base::acl_names::is_x509_name as is_name;
 pub use session::{HANDSHAKE, Session, Took};
-pub use settings::{ClientAuth, PeerKind, Secret, Settings, StoreFile};
+pub use settings::{ClientAuth, PeerKind, Secret, Settings, Side, StoreFile};
 pub use store::key_beside;
 pub use store::{Kind, Store, open};
 pub use suites::{Protocol, Suite};

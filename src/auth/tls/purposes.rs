@@ -2,15 +2,11 @@
 
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{ParsedExtension, PolicyInformation};
+use x509_parser::prelude::FromDer;
+
+use super::settings::Side;
 
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 32, 0];
-
-/// The side of a handshake that a peer is on.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Side {
-    Client,
-    Server,
-}
 
 fn extensions<'a, 'b>(certificate: &'a X509Certificate<'b>) -> impl Iterator<Item = &'a ParsedExtension<'b>> {
     certificate.extensions().iter().map(|it| it.parsed_extension())
@@ -24,6 +20,16 @@ pub(super) fn key_usage_allows(side: Side, certificate: &X509Certificate<'_>) ->
         ParsedExtension::NSCertType(kinds) if side == Side::Client => kinds.ssl_client(),
         ParsedExtension::NSCertType(kinds) => kinds.ssl_server(),
         _ => true,
+    })
+}
+
+/// Whether the certificate has an extended key usage, which lacks the one for this side.
+pub(super) fn lacks_extended_usage(side: Side, certificate: &[u8]) -> bool {
+    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
+    extensions(&certificate).any(|extension| match extension {
+        ParsedExtension::ExtendedKeyUsage(usage) if side == Side::Client => !usage.client_auth,
+        ParsedExtension::ExtendedKeyUsage(usage) => !usage.server_auth,
+        _ => false,
     })
 }
 

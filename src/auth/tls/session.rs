@@ -10,6 +10,7 @@ use rustls::{ClientConnection, Connection, HandshakeKind, ServerConfig, ServerCo
 
 use super::client::Client;
 use super::context::Context;
+use super::diagnosis::OwnStores;
 use super::names::Facts;
 use super::{diagnosis, groups};
 
@@ -23,11 +24,8 @@ pub struct Session {
     /// On an incoming connection: an alternative configuration without the slow curve P-384. `take` looks at the
     /// client's first bytes, switches to this configuration if it suits the client, and clears the field.
     config_without_p384: Option<Arc<ServerConfig>>,
-    /// What error messages call the trust store and the key store.
-    stores: diagnosis::StoreNames,
+    stores: Arc<OwnStores>,
 }
-
-const SERVER_STORES: diagnosis::StoreNames = ("the trust store", "the key store");
 
 /// The state of the stream after some records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,33 +44,26 @@ impl Session {
         let tls = ServerConnection::new(context.incoming_config.clone()).map_err(|error| error.to_string())?;
         Ok(Session {
             config_without_p384: Some(context.incoming_without_p384.clone()),
-            ..Session::of(tls.into(), context.incoming_hostname_setting)
+            ..Session::of(tls.into(), context.incoming_hostname_setting, context.serving.stores.clone())
         })
     }
 
     /// A session for an outgoing connection to the member at `address`. Fails like [`Session::new`].
     pub fn dial(context: &Context, address: IpAddr) -> Result<Session, String> {
-        let config = context.outgoing_config.clone().expect("only members are dialled, and their context has it");
-        let session =
-            Session::connect(&Client { config, hostname_setting: context.outgoing_hostname_setting }, address)?;
-        Ok(Session { stores: SERVER_STORES, ..session })
+        Session::connect(context.client.as_ref().expect("only members are dialled, and their context has it"), address)
     }
 
     /// A client's session with the server at `address`. Errors: as [`Session::new`].
     pub fn connect(client: &Client, address: IpAddr) -> Result<Session, String> {
         let name = ServerName::IpAddress(address.into());
         let tls = ClientConnection::new(client.config.clone(), name).map_err(|error| error.to_string())?;
-        Ok(Session { stores: ("--trust-store", "--key-store"), ..Session::of(tls.into(), client.hostname_setting) })
+        Ok(Session::of(tls.into(), client.hostname_setting, client.stores.clone()))
     }
 
-    pub(super) fn with_stores(self, stores: diagnosis::StoreNames) -> Session {
-        Session { stores, ..self }
-    }
-
-    fn of(mut tls: Connection, hostname_setting: Option<&'static str>) -> Session {
+    fn of(mut tls: Connection, hostname_setting: Option<&'static str>, stores: Arc<OwnStores>) -> Session {
         // The caller bounds how many bytes are encrypted at a time.
         tls.set_buffer_limit(None);
-        Session { tls, hostname_setting, config_without_p384: None, stores: SERVER_STORES }
+        Session { tls, hostname_setting, config_without_p384: None, stores }
     }
 
     /// Whether the handshake is over.
@@ -94,11 +85,11 @@ impl Session {
             && groups::prefers_fast_group(records)
         {
             let tls = ServerConnection::new(config).map_err(|error| error.to_string())?;
-            *self = Session::of(tls.into(), self.hostname_setting);
+            *self = Session::of(tls.into(), self.hostname_setting, self.stores.clone());
         }
         while !records.is_empty() {
             self.tls.read_tls(&mut records).map_err(|error| error.to_string())?;
-            let state = self.tls.process_new_packets().map_err(|error| diagnosis::explain(&error, self.stores))?;
+            let state = self.tls.process_new_packets().map_err(|error| diagnosis::explain(&error, &self.stores))?;
             let (from, count) = (plain.len(), state.plaintext_bytes_to_read());
             if count > 0 {
                 plain.resize(from + count, 0);

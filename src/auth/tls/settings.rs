@@ -27,6 +27,13 @@ pub struct StoreFile {
     pub kind: Option<Kind>,
 }
 
+/// A side of a handshake. The client is the side that calls.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Side {
+    Client,
+    Server,
+}
+
 /// Whether connecting peers show a certificate (parity TL-03).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ClientAuth {
@@ -85,6 +92,10 @@ pub struct Settings {
     pub others: PeerKind,
     pub key_store: StoreFile,
     pub trust_store: StoreFile,
+    /// `client.keyStore`; see [`Settings::key_store_of`].
+    pub client_key_store: StoreFile,
+    /// `server.trustStore`; see [`Settings::trust_store_of`].
+    pub server_trust_store: StoreFile,
     pub protocols: Vec<Protocol>,
     /// In the server's order of preference.
     pub suites: Vec<Suite>,
@@ -97,12 +108,37 @@ pub struct Settings {
     pub revoked: Option<PathBuf>,
 }
 
+/// The choice between the shared stores and the separate ones. A separate store counts only if its location is set, and
+/// then has its own password. Each function also returns the store's name in the settings, without the prefix.
+///
+/// ZK: X509Util.buildClientKeyManager, X509Util.buildServerTrustManager.
+impl Settings {
+    /// The store with the certificate that this server shows when it is on `side`.
+    pub fn key_store_of(&self, side: Side) -> (&StoreFile, &'static str) {
+        match side == Side::Client && self.client_key_store.location.is_some() {
+            true => (&self.client_key_store, "client.keyStore"),
+            false => (&self.key_store, "keyStore"),
+        }
+    }
+
+    /// The store with which this server verifies its peer when it is on `side`.
+    pub fn trust_store_of(&self, side: Side) -> (&StoreFile, &'static str) {
+        // Apache's AdminServer ignores `server.trustStore`. ZK: JettyAdminServer.
+        match side == Side::Server && self.server_trust_store.location.is_some() && self.others != PeerKind::Operators {
+            true => (&self.server_trust_store, "server.trustStore"),
+            false => (&self.trust_store, "trustStore"),
+        }
+    }
+}
+
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
             others: PeerKind::default(),
             key_store: StoreFile::default(),
             trust_store: StoreFile::default(),
+            client_key_store: StoreFile::default(),
+            server_trust_store: StoreFile::default(),
             protocols: vec![Protocol::Tls13, Protocol::Tls12],
             suites: Suite::ALL.to_vec(),
             client_auth: ClientAuth::default(),

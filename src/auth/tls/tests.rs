@@ -14,6 +14,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 use super::*;
 
+mod separate_stores;
+
 macro_rules! files {
     ($($name:literal),*) => {
         &[$(($name, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/certificates/", $name)))),*]

@@ -6,59 +6,64 @@ use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::context::Context;
 use super::diagnosis;
-use super::names::label;
+use super::names::{Facts, label};
 use super::session::Session;
-use super::settings::ClientAuth;
+use super::settings::Side;
 use super::trust::Trust;
-
-const STORES: diagnosis::StoreNames = ("ssl.quorum.trustStore", "ssl.quorum.keyStore");
 
 /// Filled in during the handshake: the subject and issuer of the peer's certificate, and whether this server trusts it.
 type Shown = Arc<OnceLock<(String, bool)>>;
 
 impl Context {
-    /// The subject and the issuer of this server's certificate.
+    /// The subject and the issuer of the certificate with which this server calls.
     pub fn label(&self) -> String {
-        label(&self.chain[0])
+        label(&self.calling.as_ref().unwrap_or(&self.serving).key.cert[0])
     }
 
     /// Starts a test handshake with the member at `address`. Unlike [`Session::dial`], it records the peer's
     /// certificate even if that is rejected. Returns `None` if this context is not for connections between members.
     pub fn trial(&self, address: IpAddr) -> Option<(Session, Shown)> {
-        let (mut config, peer_certificate) = (ClientConfig::clone(self.outgoing_config.as_ref()?), Shown::default());
-        let recorder = Recorder { trust: self.trust.clone()?, peer_certificate: peer_certificate.clone() };
+        let (client, peer_certificate) = (self.client.clone()?, Shown::default());
+        let trust = self.calling.as_ref()?.trust.clone()?;
+        let mut config = ClientConfig::clone(&client.config);
+        let recorder = Recorder { trust, peer_certificate: peer_certificate.clone() };
         config.dangerous().set_certificate_verifier(Arc::new(recorder));
-        let client = super::Client { config: Arc::new(config), hostname_setting: self.outgoing_hostname_setting };
-        Some((Session::connect(&client, address).ok()?.with_stores(STORES), peer_certificate))
+        let client = super::Client { config: Arc::new(config), ..client };
+        Some((Session::connect(&client, address).ok()?, peer_certificate))
     }
 
-    /// Verifies this member's own certificate as another member with the same settings and trust store would. Returns
-    /// the reason for a rejection, or `None` if the certificate would be accepted.
+    /// The certificate with which this server calls, if peers ask for one and it is not the one that is served.
+    pub fn separate_client_certificate(&self) -> Option<&Facts> {
+        let calling = self.calling.as_ref().filter(|_| self.serving.trust.is_some())?;
+        (calling.key.cert[0] != self.serving.key.cert[0]).then_some(&calling.certificate)
+    }
+
+    /// Verifies this member's own certificates as another member with the same settings and trust stores would. Returns
+    /// the subject and issuer of a rejected certificate, and the reason.
     ///
     /// `names` holds the hosts in this member's `server.N` line, and their addresses. If it is empty, host names are
     /// not checked.
-    pub fn rejects_itself(&self, names: &[String]) -> Option<String> {
-        let (trust, (end_entity, intermediates), now) =
-            (self.trust.as_ref()?, self.chain.split_first()?, UnixTime::now());
-        // `Trust` ignores the server name. Host names are checked below.
-        let unused = ServerName::from(IpAddr::from([0; 4]));
-        let as_server = trust.verify_server_cert(end_entity, intermediates, &unused, &[], now).err();
-        let as_client = trust
-            .verify_client_cert(end_entity, intermediates, now)
-            .err()
-            .filter(|_| self.served.client_auth != ClientAuth::None);
-        if let Some(error) = as_server.or(as_client) {
-            return Some(diagnosis::explain(&error, STORES));
-        }
-        // `None`: host name verification is off.
-        let setting = self.outgoing_hostname_setting?;
-        let matches_host = names.is_empty() || names.iter().any(|name| self.served.certificate.names_host(name));
-        (!matches_host).then(|| format!("its certificate does not name {} ({setting})", names.join(" or ")))
+    pub fn rejects_itself(&self, names: &[String]) -> Option<(String, String)> {
+        let calling = self.calling.as_ref()?;
+        let directions = [
+            (Side::Server, &self.serving, calling, self.client.as_ref()?.hostname_setting),
+            (Side::Client, calling, &self.serving, self.incoming_hostname_setting),
+        ];
+        directions.into_iter().find_map(|(side, shown, verifier, hostname_setting)| {
+            let (end_entity, intermediates) = shown.key.cert.split_first()?;
+            let why = match verifier.trust.as_ref()?.verify_chain(end_entity, intermediates, side, UnixTime::now()) {
+                Err(error) => diagnosis::explain(&error, &verifier.stores),
+                Ok(()) if names.is_empty() || names.iter().any(|name| shown.certificate.names_host(name)) => {
+                    return None;
+                }
+                Ok(()) => format!("its certificate does not name {} ({})", names.join(" or "), hostname_setting?),
+            };
+            Some((label(end_entity), why))
+        })
     }
 }
 

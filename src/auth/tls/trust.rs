@@ -15,15 +15,14 @@ use x509_parser::x509::X509Version;
 
 use super::chain::{Algorithms, Authorities};
 use super::diagnosis;
-use super::purposes::Side;
-use super::settings::ClientAuth;
+use super::settings::{ClientAuth, Side};
 
 #[derive(Debug)]
 pub(super) struct Trust {
     authorities: Authorities,
     /// The subjects in the trust store. They are sent to clients, to help them choose a certificate.
     hints: Vec<DistinguishedName>,
-    trusted: Vec<CertificateDer<'static>>,
+    pub(super) trusted: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
     requires_certificate: bool,
     /// Whether revocation lists are configured. A certificate is then also refused if its CA has no list here.
@@ -70,7 +69,8 @@ impl Trust {
             && X509Certificate::from_der(certificate).is_ok_and(is_valid)
     }
 
-    fn verify_chain(
+    /// `side` is that of the certificate's holder.
+    pub(super) fn verify_chain(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],

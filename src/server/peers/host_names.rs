@@ -31,8 +31,12 @@ impl HostNames {
         self.is_enforced.load(Ordering::Relaxed)
     }
 
+    pub(super) fn covers_callers(&self) -> bool {
+        self.scope == DefaultVerification::BothDirections
+    }
+
     pub(super) fn is_enforced_for_callers(&self) -> bool {
-        self.scope == DefaultVerification::BothDirections && self.is_enforced()
+        self.covers_callers() && self.is_enforced()
     }
 
     /// Blocks.

@@ -84,7 +84,7 @@ struct HandshakeDone {
 type HandshakeResult = Result<Option<(Transport, bool)>, String>;
 
 /// The most host names from one certificate that are resolved.
-const NAMES_MAX: usize = 8;
+pub(super) const NAMES_MAX: usize = 8;
 
 impl TlsHandshaker {
     /// See [`Helper::start`].

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use ringkeeper_auth::tls::{Context, Session, Took};
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::ServerId;
-use ringkeeper_zab::Member;
+use ringkeeper_zab::{Member, View};
 
-use super::tls::{DeadlineStream, next_record};
+use super::host_names::HostNames;
+use super::tls::{DeadlineStream, NAMES_MAX, next_record};
 use super::{host_names, resolve};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,6 +59,34 @@ pub(crate) fn run(context: &Context, me: ServerId, peer: &Member, is_enforced: b
         }
         (_, None, _) => return (session.is_open() && session.has_certificate()).then_some(Trial::Passed),
     }))
+}
+
+/// Checks that a separate certificate for calling names its host. No test handshake shows that: the other members see
+/// only the served certificate in theirs, and check a caller's name after the handshake. `None`: all is well. Blocks.
+pub(crate) fn own_client_name(
+    context: &Context,
+    me: ServerId,
+    view: &View,
+    host_names: Option<&HostNames>,
+) -> Option<Trial> {
+    let by_default = host_names.filter(|it| it.covers_callers());
+    let certificate =
+        context.separate_client_certificate().filter(|_| context.served.are_named || by_default.is_some())?;
+    let own = view.members.get(&me).filter(|it| !it.has_wildcard())?;
+    let addresses = |host: &str| resolve::system(host).unwrap_or_default();
+    let own_addresses = Vec::from_iter(own.hosts().flat_map(addresses));
+    // As for an incoming connection: the default accepts the name of any member, and any name of the address will do.
+    let mut hosts = view.members.values().filter(|it| it.id == me || by_default.is_some()).flat_map(Member::hosts);
+    if own_addresses.is_empty()
+        || hosts.any(|host| certificate.names_host(host))
+        || own_addresses.iter().any(|ip| certificate.names(*ip))
+        || certificate.hosts.iter().take(NAMES_MAX).flat_map(|it| addresses(it)).any(|ip| own_addresses.contains(&ip))
+    {
+        return None;
+    }
+    let (label, hosts) = (context.label(), Vec::from_iter(own.hosts()).join(" or "));
+    let text = format!("the certificate in ssl.quorum.client.keyStore of server {me} ({label}) does not name {hosts}");
+    Some(if by_default.is_none_or(HostNames::is_enforced) { Trial::Rejected(text) } else { Trial::Unnamed(text) })
 }
 
 /// Runs the handshake and reads until the peer closes. In TLS 1.3 the peer rejects a certificate only after this side

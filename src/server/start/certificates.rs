@@ -118,7 +118,8 @@ async fn test_all_members(keyring: &Keyring, host_names: Option<&HostNames>, mac
     let peers = view.members.values().filter(|it| it.id != member.me);
     let is_enforced = host_names.is_some_and(HostNames::is_enforced);
     let test = |peer: &Member| (!peer.has_wildcard()).then(|| trial::run(&context, member.me, peer, is_enforced))?;
-    let trials = Vec::from_iter(peers.map(test));
+    let own = trial::own_client_name(&context, member.me, &view, host_names);
+    let trials = Vec::from_iter(peers.map(test).chain(own.map(Some)));
     let have_all_passed = !trials.is_empty() && trials.iter().all(|it| *it == Some(Trial::Passed));
     // The text quotes a peer's certificate. Limit its length and replace control characters, so that it cannot forge
     // lines in `srvr` or the log.

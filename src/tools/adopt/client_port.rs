@@ -65,7 +65,7 @@ impl ClientPort<'_> {
         if config.client.client_addr.is_none() {
             match options_from_environment(member).filter(|it| it.tls.is_some()) {
                 Some(from_environment) => options = from_environment,
-                None => options.tls = client_with_server_stores(&config.client.secure.tls).ok().flatten(),
+                None => options.tls = client_with_server_stores(&config.client.secure.tls).ok(),
             }
         }
         Ok(ClientPort { config, options: Options { login: None, connect_timeout: CONNECT_TIMEOUT, ..options } })

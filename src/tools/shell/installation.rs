@@ -96,19 +96,38 @@ pub(super) fn is(all: &Properties, key: &str, value: &str) -> bool {
 
 pub(super) fn tls_client(all: &Properties) -> Result<tls::Client, String> {
     const VERIFIES: &str = "zookeeper.ssl.hostnameVerification";
-    let store = |which: &str| {
-        let get = |key: &str| all.get(&format!("zookeeper.ssl.{which}.{key}"));
-        let password = get("passwordPath").map(|file| read_password(Path::new(file))).transpose()?;
-        let password = password.or_else(|| get("password").cloned()).unwrap_or_default();
-        get("location").map(|file| open_store(Path::new(file), &password)).transpose()
+    let file = |which: &str| {
+        let get = |key: &str| all.get(&format!("zookeeper.ssl.{which}.{key}")).filter(|value| !value.is_empty());
+        tls::StoreFile {
+            location: get("location").map(PathBuf::from),
+            password: tls::Secret(get("password").cloned().unwrap_or_default()),
+            password_path: get("passwordPath").map(PathBuf::from),
+            kind: None,
+        }
     };
-    let trusted = match (store("trustStore")?, SYSTEM_AUTHORITIES.iter().map(Path::new).find(|file| file.exists())) {
+    let settings = tls::Settings {
+        key_store: file("keyStore"),
+        client_key_store: file("client.keyStore"),
+        trust_store: file("trustStore"),
+        ..tls::Settings::default()
+    };
+    let open = |(store, _): (&tls::StoreFile, &str)| {
+        let Some(location) = &store.location else { return Ok(None) };
+        let password = store.password_path.as_deref().map(read_password).transpose()?;
+        open_store(location, password.as_ref().unwrap_or(&store.password.0)).map(Some)
+    };
+    let trusted = open(settings.trust_store_of(tls::Side::Client))?;
+    let trusted = match (trusted, SYSTEM_AUTHORITIES.iter().map(Path::new).find(|file| file.exists())) {
         (Some(store), _) => store,
         (None, Some(file)) => open_store(file, "")?,
         (None, None) => return Err("TLS needs zookeeper.ssl.trustStore.location".to_owned()),
     };
     // `Some` turns host name verification on, and names the setting for the error message.
-    tls::Client::new(trusted, store("keyStore")?, (!is(all, VERIFIES, "false")).then_some(VERIFIES))
+    tls::Client::new(
+        trusted,
+        open(settings.key_store_of(tls::Side::Client))?,
+        (!is(all, VERIFIES, "false")).then_some(VERIFIES),
+    )
 }
 
 /// Reads a Java properties file. Errors have Java's form, `FILE (REASON)`.
