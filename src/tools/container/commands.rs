@@ -3,12 +3,12 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-use ringkeeper_auth::tls::{Client, Settings, StoreFile};
+use ringkeeper_auth::tls::{Client, Context, Settings, Side, StoreFile};
 use ringkeeper_config::Config;
 use ringkeeper_remote::http::ADMIN_TLS;
 
 use super::layout::Layout;
-use crate::health::{local_address, open_as_client};
+use crate::health::local_address;
 
 /// This container's zoo.cfg. `None` outside a container, because a host may use the same paths for another purpose.
 pub fn own_zoo_cfg() -> Option<PathBuf> {
@@ -27,24 +27,29 @@ pub fn connection() -> Vec<(&'static str, String)> {
 
 /// A client with the port's own stores. `None` if the port would reject it, as with a certificate that lacks clientAuth.
 fn accepted_client(settings: &Settings) -> Option<Client> {
-    open_as_client(settings).ok().filter(|it| it.rejects_itself(&[]).is_none())?.into_client()
+    let settings = Settings { dialled_are_named: false, ..settings.clone() };
+    Context::open_for_calling(&settings, &|path| std::fs::read(path))
+        .ok()
+        .filter(|it| it.rejects_itself(&[]).is_none())?
+        .into_client()
 }
 
 /// Each port is used with TLS if it has TLS, and if the server's own stores allow that.
 fn ports(config: &Config) -> Vec<(&'static str, String)> {
     let (plain, secure) = (config.client.client_addr, &config.client.secure);
+    let (trust_store, key_store) = (secure.tls.trust_store_of(Side::Client).0, secure.tls.key_store_of(Side::Client).0);
     // A flag can name a password's file, but not the password.
     let fits_flags = |store: &StoreFile| store.password_path.is_some() || store.password.0.is_empty();
-    let is_usable = || {
-        [&secure.tls.trust_store, &secure.tls.key_store].into_iter().all(fits_flags)
-            && accepted_client(&secure.tls).is_some()
-    };
+    let is_usable = || [trust_store, key_store].into_iter().all(fits_flags) && accepted_client(&secure.tls).is_some();
     let server = secure.addr.filter(|_| plain.is_none() || is_usable());
-    let uses_stores = server.is_some() && secure.tls.trust_store.location.is_some();
+    let uses_stores = server.is_some() && trust_store.location.is_some();
     let mut keys = Vec::from_iter(server.or(plain).map(|it| ("server", local_address(it).to_string())));
     keys.retain(|(_, server)| server != ringkeeper_remote::ConnectArgs::DEFAULT_SERVER);
     if let Some(admin) = &config.http.admin {
-        let has_other_stores = |it: &&Settings| !uses_stores || it.key_store != secure.tls.key_store;
+        let has_other_stores = |it: &&Settings| {
+            !uses_stores
+                || (it.trust_store_of(Side::Client).0, it.key_store_of(Side::Client).0) != (trust_store, key_store)
+        };
         if let Some(client) = admin.tls.as_ref().filter(has_other_stores).and_then(accepted_client) {
             let _ = ADMIN_TLS.set(client);
         }
@@ -54,10 +59,10 @@ fn ports(config: &Config) -> Vec<(&'static str, String)> {
     }
     if uses_stores {
         let files = [
-            ("trust-store", &secure.tls.trust_store.location),
-            ("trust-store-password-file", &secure.tls.trust_store.password_path),
-            ("key-store", &secure.tls.key_store.location),
-            ("key-store-password-file", &secure.tls.key_store.password_path),
+            ("trust-store", &trust_store.location),
+            ("trust-store-password-file", &trust_store.password_path),
+            ("key-store", &key_store.location),
+            ("key-store-password-file", &key_store.password_path),
         ];
         keys.extend(files.into_iter().filter_map(|(key, file)| Some((key, file.as_ref()?.display().to_string()))));
         // The certificate need not name the loopback address.
