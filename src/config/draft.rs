@@ -46,8 +46,8 @@ pub struct TlsOptions {
     pub names: Option<bool>,
     /// `clientHostnameVerification`.
     pub callers_names: Option<bool>,
-    /// The settings that turn on revocation checks.
-    pub revocation: Vec<Setting>,
+    pub crl: Option<Setting>,
+    pub ocsp: Option<Setting>,
 }
 
 /// The configuration, and the values that can be resolved only when every key is read.
@@ -59,6 +59,8 @@ pub struct Draft {
     pub secure_client_port_address: Option<Setting>,
     pub clients_tls: TlsOptions,
     pub members_tls: TlsOptions,
+    /// `com.sun.net.ssl.checkRevocation`.
+    pub revocation_flag: Option<Setting>,
     pub fips_mode: bool,
     /// -1 = from tickTime.
     pub min_session_timeout_ms: i64,
@@ -116,6 +118,7 @@ impl Draft {
             secure_client_port_address: None,
             clients_tls: TlsOptions::default(),
             members_tls: TlsOptions::default(),
+            revocation_flag: None,
             fips_mode: true,
             min_session_timeout_ms: -1,
             max_session_timeout_ms: -1,

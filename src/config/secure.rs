@@ -7,7 +7,7 @@ use ringkeeper_auth::tls::{self, ClientAuth, Kind, PeerKind, Protocol, Suite};
 use super::assemble::{Outside, listener};
 use super::draft::{Draft, Setting, TlsOptions};
 use super::ensemble::parse_port;
-use super::error::{ConfigError, ConfigErrorKind, ConfigResult, Place};
+use super::error::{ConfigError, ConfigErrorKind, ConfigResult, NoticeLevel, Place};
 use super::parsers;
 use super::quorum::DefaultVerification;
 
@@ -35,21 +35,17 @@ pub(super) fn file(path: &str) -> Option<PathBuf> {
     (!path.is_empty()).then(|| path.into())
 }
 
-pub(super) fn key_store_type(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    tls(draft, setting).key_store.kind = kind(setting)?;
+pub(super) fn store_type(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+    let kind = Kind::from_name(&setting.value).map_err(|remedy| setting.wrong("is not a supported store type", remedy));
+    let tls = tls(draft, setting);
+    let store = match &setting.key {
+        key if key.ends_with("client.keyStore.type") => &mut tls.client_key_store,
+        key if key.ends_with("server.trustStore.type") => &mut tls.server_trust_store,
+        key if key.ends_with("keyStore.type") => &mut tls.key_store,
+        _ => &mut tls.trust_store,
+    };
+    store.kind = (!setting.value.is_empty()).then_some(kind).transpose()?;
     Ok(())
-}
-
-pub(super) fn trust_store_type(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    tls(draft, setting).trust_store.kind = kind(setting)?;
-    Ok(())
-}
-
-fn kind(setting: &Setting) -> Result<Option<Kind>, ConfigError> {
-    if setting.value.is_empty() {
-        return Ok(None);
-    }
-    Kind::from_name(&setting.value).map(Some).map_err(|remedy| setting.wrong("is not a supported store type", remedy))
 }
 
 /// Parses `protocol` or `enabledProtocols`. The latter takes precedence, because it comes later in the table of keys.
@@ -64,6 +60,17 @@ pub(super) fn protocols(draft: &mut Draft, setting: &Setting) -> ConfigResult {
         Protocol::from_name,
         "is not supported: the supported versions are TLSv1.2 and TLSv1.3",
     )?;
+    // Newer releases ignore `ssl.protocol`, and between members TLSv1.3 has always included TLSv1.2.
+    let apache_allows_both =
+        setting.key == "ssl.protocol" || setting.key == "ssl.quorum.protocol" && supported == [Protocol::Tls13];
+    let list = format!("{}enabledProtocols", tls(draft, setting).others.prefix());
+    if apache_allows_both && !draft.config.is_set(&list) {
+        let text = format!(
+            "{}={} allows only that version, but on ZooKeeper 3.9.7 and 3.10 both; for both, set {list}=TLSv1.3,TLSv1.2",
+            setting.key, setting.value
+        );
+        draft.notice(NoticeLevel::Info, &setting.place, text);
+    }
     tls(draft, setting).protocols = supported;
     Ok(())
 }
@@ -111,15 +118,19 @@ pub(super) fn client_auth(draft: &mut Draft, setting: &Setting) -> ConfigResult 
     Ok(())
 }
 
-/// `crl` and `ocsp`.
+/// Java's own switch for revocation checks. It is the default of `ssl.crl` and `ssl.quorum.crl` (TL-32).
+const REVOCATION_FLAG: &str = "com.sun.net.ssl.checkRevocation";
+
+/// `crl`, `ocsp` and [`REVOCATION_FLAG`].
 pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    let options = match tls(draft, setting).others {
-        PeerKind::Members => &mut draft.members_tls,
-        _ => &mut draft.clients_tls,
+    let is_quorum = setting.key.starts_with(PeerKind::Members.prefix());
+    let options = if is_quorum { &mut draft.members_tls } else { &mut draft.clients_tls };
+    let field = match &*setting.key {
+        REVOCATION_FLAG => &mut draft.revocation_flag,
+        key if key.ends_with("crl") => &mut options.crl,
+        _ => &mut options.ocsp,
     };
-    if setting.value.eq_ignore_ascii_case("true") {
-        options.revocation.push(setting.clone());
-    }
+    *field = Some(setting.clone());
     Ok(())
 }
 
@@ -135,8 +146,8 @@ pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult 
     secure.addr_is_any = found.is_some_and(|(_, is_any)| is_any);
     // `names` is the setting `hostnameVerification`, and `callers_names` is `clientHostnameVerification`.
     secure.tls.callers_are_named = clients.names.unwrap_or(true) && clients.callers_names.unwrap_or(false);
-    // In FIPS mode Apache never verifies members' host names, even if configured to (TL-38). Here FIPS mode only
-    // delays the verification until all members have passed it.
+    // In FIPS mode Apache 3.9.5 never verifies members' host names, even if configured to (TL-38). Here FIPS mode
+    // only delays the verification until all members have passed it.
     config.quorum.secure.default_verification =
         (members.names.is_none() && draft.fips_mode).then_some(if members.callers_names == Some(false) {
             DefaultVerification::Outgoing
@@ -147,41 +158,73 @@ pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult 
     quorum.dialled_are_named = members.names.unwrap_or(!draft.fips_mode);
     quorum.callers_are_named = quorum.dialled_are_named && members.callers_names.unwrap_or(true);
     let place = config.config_file.clone().map(Place::File);
-    if config.client.secure.is_on() {
-        config.auth.x509_enabled = true;
-        config.refusals.extend(check_tls(&config.client.secure.tls, clients, &place)?);
+    let (http, flag) = (&mut draft.http, draft.revocation_flag.as_ref());
+    let (for_clients, for_members) = (&config.client.secure.tls, &config.quorum.secure.tls);
+    config.auth.x509_enabled |= config.client.secure.is_on();
+    let admin_shares_client_tls = http.admin_uses_client_tls && http.admin_enabled != Some(false);
+    if config.client.secure.is_on() || admin_shares_client_tls {
+        check_suites(for_clients, &place)?;
+        let verifies =
+            for_clients.client_auth != ClientAuth::None || admin_shares_client_tls && http.admin_needs_certificate;
+        config.refusals.extend(check_revocation(for_clients, clients, flag.filter(|_| verifies)));
     }
     // By default, the admin port verifies client certificates with the `ssl.quorum.*` settings too.
-    if config.quorum.secure.needs_keys() || draft.http.admin_needs_certificate {
-        config.refusals.extend(check_tls(&config.quorum.secure.tls, members, &place)?);
+    if config.quorum.secure.needs_keys() || http.admin_needs_certificate && !http.admin_uses_client_tls {
+        check_suites(for_members, &place)?;
+        config.refusals.extend(check_revocation(for_members, members, flag));
+    }
+    // The Prometheus provider has no `crl` setting, but Java applies its flag to the scrapers' certificates too.
+    let asks_scrapers = [http.metrics_needs_certificate, http.metrics_wants_certificate] != [Some(false); 2];
+    let scrapers = &mut http.metrics_tls;
+    if http.prometheus
+        && http.metrics_tls_port.is_some()
+        && asks_scrapers
+        && scrapers.trust_store.location.is_some()
+        && flag.is_some_and(is_true)
+    {
+        (scrapers.others, scrapers.revoked) = (PeerKind::Scrapers, for_clients.revoked.clone());
+        config.refusals.extend(check_revocation(scrapers, &TlsOptions::default(), flag));
     }
     Ok(())
 }
 
-/// Returns an error for each unsupported setting. Fails if settings contradict each other.
-fn check_tls(
-    tls: &tls::Settings,
-    options: &TlsOptions,
-    place: &Option<Place>,
-) -> Result<Vec<ConfigError>, ConfigError> {
+fn is_true(setting: &Setting) -> bool {
+    setting.value.eq_ignore_ascii_case("true")
+}
+
+fn check_suites(tls: &tls::Settings, place: &Option<Place>) -> ConfigResult {
     let prefix = tls.others.prefix();
     if !tls.suites.iter().any(|suite| tls.protocols.contains(&suite.protocol())) {
         let problem = format!("{prefix}ciphersuites has no suite for a protocol that is enabled");
         let remedy = format!("add one, or remove {prefix}protocol and {prefix}enabledProtocols");
         return Err(ConfigError::new(ConfigErrorKind::Contradiction, place.clone(), problem, remedy));
     }
-    let refused = |setting: &Setting| {
-        let key = tls.others.revoked_key();
-        let (problem, remedy) = match (setting.key.ends_with("crl"), &tls.revoked) {
-            (true, Some(_)) => return None,
-            (true, None) => (
-                "downloading revocation lists (CRLs) from a certificate's distribution points is not supported",
-                format!("name a PEM file with these lists in {key}, which is read again when it changes"),
-            ),
-            _ => ("OCSP is not supported", format!("use {key}")),
-        };
+    Ok(())
+}
+
+/// Returns an error for each revocation check that is asked for and would not happen.
+///
+/// In ZooKeeper 3.10 `ocsp` needs `crl`, but in 3.9 it is enough by itself, so it is always refused. Its default,
+/// `ocsp.enable`, is not a `-D` flag, and also needs `crl`.
+fn check_revocation(tls: &tls::Settings, options: &TlsOptions, flag: Option<&Setting>) -> Vec<ConfigError> {
+    let key = tls.others.revoked_key();
+    let refusal = |setting: &Setting, problem: &str, remedy: String| {
         let problem = format!("{}={} cannot be honoured: {problem}", setting.key, setting.value);
-        Some(ConfigError::new(ConfigErrorKind::Unsupported, setting.place.clone(), problem, remedy))
+        ConfigError::new(ConfigErrorKind::Unsupported, setting.place.clone(), problem, remedy)
     };
-    Ok(options.revocation.iter().filter_map(refused).collect())
+    let crl = options.crl.as_ref().or(flag).filter(|it| is_true(it) && tls.revoked.is_none()).map(|setting| {
+        let problem = "downloading revocation lists (CRLs) from a certificate's distribution points is not supported";
+        let or = match tls.others {
+            _ if setting.key != REVOCATION_FLAG => String::new(),
+            PeerKind::Scrapers => ". To accept revoked certificates of scrapers, remove the flag".to_owned(),
+            others => format!(". To accept revoked certificates, set {}crl=false", others.prefix()),
+        };
+        refusal(
+            setting,
+            problem,
+            format!("name a PEM file with these lists in {key}, which is read again when it changes{or}"),
+        )
+    });
+    let ocsp = options.ocsp.iter().filter(|it| is_true(it));
+    crl.into_iter().chain(ocsp.map(|it| refusal(it, "OCSP is not supported", format!("use {key}")))).collect()
 }

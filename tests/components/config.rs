@@ -570,6 +570,82 @@ fn security_that_is_missing_is_never_silent() {
 }
 
 #[test]
+fn javas_revocation_flag_is_the_default_of_crl() {
+    let refusals = |value: &str, text: &str| {
+        let world = World::default().with("/c/zoo.cfg", &format!("{BASE}{text}"));
+        let config =
+            world.variable_is("JVMFLAGS", &format!("-Dcom.sun.net.ssl.checkRevocation={value}")).load().unwrap();
+        Vec::from_iter(config.refusals.iter().map(ToString::to_string)).join("\n")
+    };
+    let scrapers = "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
+                    metricsProvider.httpsPort=7001\nmetricsProvider.ssl.trustStore.location=/c/t";
+    for (port, list, off) in [
+        ("secureClientPort=2281", "ringkeeper.sslCrlFile", "ssl.crl=false"),
+        ("client.portUnification=true", "ringkeeper.sslCrlFile", "ssl.clientAuth=none"),
+        ("ringkeeper.adminUsesClientTls=true\nadmin.needClientAuth=true", "ringkeeper.sslCrlFile", "ssl.crl=false"),
+        ("sslQuorum=true", "ringkeeper.sslQuorumCrlFile", "ssl.quorum.crl=false"),
+        ("admin.forceHttps=true\nadmin.needClientAuth=true", "ringkeeper.sslQuorumCrlFile", "ssl.quorum.crl=false"),
+        (
+            scrapers,
+            "ringkeeper.sslCrlFile",
+            "metricsProvider.ssl.need.client.auth=false\nmetricsProvider.ssl.want.client.auth=false",
+        ),
+    ] {
+        let refused = refusals("TRUE", port);
+        assert!(
+            refused.contains("checkRevocation=TRUE cannot be honoured") && refused.contains(list),
+            "{port}: {refused}"
+        );
+        assert_eq!(refusals("true", &format!("{port}\n{list}=/c/revoked.pem")), "", "{port}");
+        assert_eq!(refusals("true", &format!("{port}\n{off}")), "", "{port}");
+        assert_eq!(refusals("false", port), "", "{port}");
+    }
+    assert_eq!(refusals("true", ""), "", "without TLS nothing is checked");
+    assert!(refusals("true", "secureClientPort=2281\nsslQuorum=true\nssl.crl=false").contains("sslQuorumCrlFile"));
+    assert!(refusals("false", "secureClientPort=2281\nssl.crl=true").contains("ssl.crl=true cannot be honoured"));
+    let config = good(&format!("{scrapers}\ncom.sun.net.ssl.checkRevocation=true\nringkeeper.sslCrlFile=/c/r"));
+    assert_eq!(config.http.metrics[0].tls.as_ref().unwrap().revoked.as_deref(), Some(Path::new("/c/r")));
+}
+
+#[test]
+fn a_protocol_that_is_stricter_than_on_apache_gets_a_notice() {
+    let has_notice = |text| good(text).warnings.iter().any(|it| it.text.contains("allows only that version"));
+    assert!(
+        ["ssl.protocol=TLSv1.2", "ssl.protocol=TLSv1.3", "ssl.quorum.protocol=TLSv1.3"].into_iter().all(has_notice)
+    );
+    let same =
+        ["ssl.protocol=TLS", "ssl.quorum.protocol=TLSv1.2", "ssl.protocol=TLSv1.3\nssl.enabledProtocols=TLSv1.3"];
+    assert!(!same.into_iter().any(has_notice));
+}
+
+#[test]
+fn each_separate_store_has_its_own_four_settings() {
+    use ringkeeper_auth::tls::{Kind, Secret, Side, StoreFile};
+    let file = |name: &str| StoreFile {
+        location: Some(format!("/c/{name}").into()),
+        password: Secret(format!("hush-{name}")),
+        password_path: Some(format!("/c/{name}.txt").into()),
+        kind: Some(Kind::Pem),
+    };
+    for prefix in ["ssl.", "ssl.quorum."] {
+        let lines = ["client.keyStore", "server.trustStore"].map(|name| {
+            let key = format!("{prefix}{name}");
+            format!("{key}.location=/c/{name}\n{key}.password=hush-{name}\n{key}.passwordPath=/c/{name}.txt\n{key}.type=PEM\n")
+        });
+        let config = good(&format!("secureClientPort=2281\nsslQuorum=true\n{}", lines.concat()));
+        let (mut tls, mut other) = (&config.client.secure.tls, &config.quorum.secure.tls);
+        if prefix != "ssl." {
+            (tls, other) = (other, tls);
+        }
+        assert_eq!(tls.key_store_of(Side::Client).0, &file("client.keyStore"));
+        assert_eq!(tls.trust_store_of(Side::Server).0, &file("server.trustStore"));
+        let untouched = [&tls.key_store, &tls.trust_store, &other.client_key_store, &other.server_trust_store];
+        assert_eq!(untouched, [&StoreFile::default(); 4]);
+        assert!(config.effective.iter().all(|it| !it.value.contains("hush")));
+    }
+}
+
+#[test]
 fn a_secured_apache_server_is_understood() {
     let world = World::default().with(
         "/c/zoo.cfg",

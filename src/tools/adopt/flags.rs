@@ -9,9 +9,6 @@ use ringkeeper_config::keys::{self, Class};
 
 use super::process::{Launch, flags_file};
 
-/// Java properties that restrict access and have no equivalent in ringkeeper.
-const JAVA_ONLY_RESTRICTIONS: [&str; 2] = ["java.security.manager", "com.sun.net.ssl.checkRevocation"];
-
 #[derive(Default)]
 pub(super) struct Flags {
     /// The `-D` properties to carry over. Includes those that are not settings, because a JAAS file may refer to them.
@@ -61,8 +58,8 @@ impl Flags {
     }
 
     fn define(&mut self, name: &str, value: &str) {
-        // These three values leave the restriction turned off.
-        if JAVA_ONLY_RESTRICTIONS.contains(&name) && !["false", "allow", "disallow"].contains(&value) {
+        // ringkeeper has no equivalent of the security manager. These three values leave it turned off.
+        if name == "java.security.manager" && !["false", "allow", "disallow"].contains(&value) {
             self.obstacles
                 .push(format!("-D{name} restricts access, and cannot be carried over; restart Apache without it"));
         }
