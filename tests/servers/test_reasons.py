@@ -130,6 +130,28 @@ def test_separate_stores_for_serving_and_for_calling(ensemble: Make, tmp_path: P
     until(desk, ["status"], "rejects the certificate of server 1 (CN=wrong", "ssl.quorum.client.keyStore, which is not meant for this use")
 
 
+def test_commands_call_with_the_client_key_store(ensemble: Make, tmp_path: Path) -> None:
+    desk = Desk(made := ensemble(1, start=False))
+    for ca in "old", "new":
+        desk.run("cert", tmp_path / ca, NAMES)
+    serves, calls = issue(tmp_path, "serves", "old", "serverAuth"), issue(tmp_path, "calls", "new", "clientAuth")
+    callers = shutil.copy(tmp_path / "old/authority.pem", tmp_path / "callers.pem")
+    stores = [f"ssl.keyStore.location={serves}", f"ssl.client.keyStore.location={calls}", f"ssl.server.trustStore.location={callers}"]
+    made[1].settings += "\n".join([*stores, "client.portUnification=true", "ringkeeper.adminUsesClientTls=true\n"])
+    made.__enter__()
+    # Without a plain client port, `health` calls the admin port.
+    (only_tls := tmp_path / "only-tls.cfg").write_text(made[1].cfg.read_text().replace("clientPort", "secureClientPort")
+                                                       .replace("client.portUnification=true", ""))
+    desk.run("health", only_tls, code=1)
+    shutil.copy(tmp_path / "new/authority.pem", callers)
+    wait_for("the trust store is reloaded", lambda: desk.spawn("health", only_tls).wait() == 0, 90, 0.5)
+    (tmp_path / "zkCli.sh").symlink_to(servers.ringkeeper_binary())
+    properties = [*stores, f"ssl.trustStore.location={tmp_path}/old/authority.pem", "client.secure=true"]
+    said = subprocess.run([tmp_path / "zkCli.sh", "-server", made[1].where, "whoami"], check=True, capture_output=True, text=True,
+                          env={"CLIENT_JVMFLAGS": " ".join(f"-Dzookeeper.{it}" for it in properties)})
+    assert "x509: CN=calls" in said.stdout
+
+
 def test_rejected_handshakes_prevent_a_quorum(ensemble: Make, tmp_path: Path) -> None:
     desk = with_quorum_tls(made := ensemble(start=False), tmp_path)
     for member in made.members:
