@@ -60,19 +60,25 @@ pub(super) fn protocols(draft: &mut Draft, setting: &Setting) -> ConfigResult {
         Protocol::from_name,
         "is not supported: the supported versions are TLSv1.2 and TLSv1.3",
     )?;
-    // Newer releases ignore `ssl.protocol`, and between members TLSv1.3 has always included TLSv1.2.
-    let apache_allows_both =
-        setting.key == "ssl.protocol" || setting.key == "ssl.quorum.protocol" && supported == [Protocol::Tls13];
-    let list = format!("{}enabledProtocols", tls(draft, setting).others.prefix());
-    if apache_allows_both && !draft.config.is_set(&list) {
-        let text = format!(
-            "{}={} allows only that version, but on ZooKeeper 3.9.7 and 3.10 both; for both, set {list}=TLSv1.3,TLSv1.2",
-            setting.key, setting.value
-        );
-        draft.notice(NoticeLevel::Info, &setting.place, text);
-    }
     tls(draft, setting).protocols = supported;
     Ok(())
+}
+
+/// Notes where `protocol` is stricter than on Apache. Newer releases ignore `ssl.protocol`, and between members TLSv1.3
+/// includes TLSv1.2.
+fn note_single_protocols(draft: &mut Draft) {
+    let (clients, members) = (&draft.config.client.secure.tls, &draft.config.quorum.secure.tls);
+    let cases = [("ssl.", clients.protocols.len() == 1), ("ssl.quorum.", members.protocols == [Protocol::Tls13])];
+    for (prefix, is_stricter) in cases {
+        let (key, list) = (format!("{prefix}protocol"), format!("{prefix}enabledProtocols"));
+        let place = draft.config.effective.iter().find(|it| it.key == key).and_then(|it| it.place.clone());
+        if let Some(place) = place.filter(|_| is_stricter && !draft.config.is_set(&list)) {
+            let text = format!(
+                "{key} allows only that version, unlike on ZooKeeper 3.10; for both, set {list}=TLSv1.3,TLSv1.2"
+            );
+            draft.notice(NoticeLevel::Info, &place, text);
+        }
+    }
 }
 
 pub(super) fn suites(draft: &mut Draft, setting: &Setting) -> ConfigResult {
@@ -137,6 +143,7 @@ pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> ConfigResult {
 /// Resolves the TLS port and host name verification, and checks the TLS settings that are in use.
 /// `callers_are_named` turns on that verification for incoming connections, and `dialled_are_named` for outgoing ones.
 pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult {
+    note_single_protocols(draft);
     let found =
         listener(&draft.secure_client_port, &draft.secure_client_port_address, "secureClientPort=2281", outside)?;
     let (clients, members) = (&draft.clients_tls, &draft.members_tls);
