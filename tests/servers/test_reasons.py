@@ -1,5 +1,6 @@
 """The tools name the certificate that would be rejected, and the reason why there is no quorum."""
 
+import base64
 import json
 import shutil
 import subprocess
@@ -150,6 +151,30 @@ def test_commands_call_with_the_client_key_store(ensemble: Make, tmp_path: Path)
     said = subprocess.run([tmp_path / "zkCli.sh", "-server", made[1].where, "whoami"], check=True, capture_output=True, text=True,
                           env={"CLIENT_JVMFLAGS": " ".join(f"-Dzookeeper.{it}" for it in properties)})
     assert "x509: CN=calls" in said.stdout
+
+
+def test_the_revocation_flag_with_a_list_of_version_1(ensemble: Make, tmp_path: Path) -> None:
+    desk = Desk(made := ensemble(1, start=False))
+    desk.run("cert", tmp_path / "ca", NAMES, "--client", "good", "--client", "revoked")
+    (tmp_path / "index").touch()
+    (tmp_path / "cnf").write_text("[ca]\ndefault_ca=c\n[c]\ndatabase=index\ndefault_md=sha256\n")
+    for words in ["-revoke", "ca/revoked.pem"], ["-gencrl", "-crldays", "9", "-out", "list"]:
+        subprocess.run(["openssl", "ca", "-config", "cnf", "-cert", "ca/authority.pem", "-keyfile", "ca/authority.key", *words],
+                       cwd=tmp_path, check=True)
+    made[1].settings += (f"client.portUnification=true\nssl.keyStore.location={tmp_path}/ca/localhost.pem\n"
+                         f"ssl.trustStore.location={tmp_path}/ca/authority.pem\ncom.sun.net.ssl.checkRevocation=true\n")
+    assert "checkRevocation=true cannot be honoured" in desk.run("check-config", made[1].write_configuration(), code=2)
+    made[1].settings += f"ringkeeper.sslCrlFile={tmp_path}/list\n"
+    made.__enter__()
+    whoami = ["shell", "whoami", "--connect-timeout", 2, "--trust-store", tmp_path / "ca/authority.pem", "--key-store"]
+    until(desk, [*whoami, tmp_path / "ca/good.pem"], "CN=good")
+    until(desk, [*whoami, tmp_path / "ca/revoked.pem"], "is revoked")
+    # The list's own signature still counts.
+    first, *lines, last = (tmp_path / "list").read_text().splitlines()
+    forged = bytearray(base64.b64decode("".join(lines)))
+    forged[-1] ^= 1
+    (tmp_path / "list").write_text(f"{first}\n{base64.encodebytes(forged).decode()}{last}\n")
+    wait_for("nobody is admitted", lambda: desk.spawn(*whoami, tmp_path / "ca/good.pem").wait() != 0, 90, 0.5)
 
 
 def test_rejected_handshakes_prevent_a_quorum(ensemble: Make, tmp_path: Path) -> None:

@@ -9,6 +9,8 @@
 //! | the extended key usage of authorities | RFC 5280 gives it no meaning there |
 //! | constraints on directory names, mail addresses and URIs | they are checked here |
 //!
+//! A revocation list of version 1 gets a copy of version 2.
+//!
 //! Signatures are verified over the originals, so a copy is valid only if its original is.
 
 use std::net::IpAddr;
@@ -16,9 +18,13 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
+    AlgorithmIdentifier, CertificateDer, CertificateRevocationListDer, InvalidSignature,
+    SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
 };
-use webpki::{CertRevocationList, EndEntityCert, Error, ExpirationPolicy, KeyUsage, RevocationOptionsBuilder};
+use webpki::{
+    CertRevocationList, EndEntityCert, Error, ExpirationPolicy, KeyUsage, OwnedCertRevocationList,
+    RevocationOptionsBuilder,
+};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, GeneralSubtree};
 use x509_parser::prelude::FromDer;
@@ -44,20 +50,31 @@ pub(super) struct Authorities {
     /// The unchanged certificate of each anchor, at the same index.
     originals: Vec<CertificateDer<'static>>,
     revoked: Vec<CertRevocationList<'static>>,
+    /// For each revocation list of version 1: the signed part of its copy, and its own.
+    old_lists: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Authorities {
+    /// `None` if a revocation list cannot be used.
     pub(super) fn new<'a>(
         all: impl Iterator<Item = &'a CertificateDer<'static>>,
-        revoked: Vec<CertRevocationList<'static>>,
-    ) -> Self {
+        lists: &[CertificateRevocationListDer<'_>],
+    ) -> Option<Self> {
         let anchored = |original: &CertificateDer<'static>| {
             let anchor =
                 webpki::anchor_from_trusted_cert(&WebpkiCopy::of(original, Position::Issuer)?.der).ok()?.to_owned();
             Some((anchor, original.clone()))
         };
         let (anchors, originals) = all.filter_map(anchored).unzip();
-        Authorities { anchors, originals, revoked }
+        let (mut revoked, mut old_lists) = (Vec::new(), Vec::new());
+        for list in lists {
+            let copy = as_version_2(list);
+            revoked.push(OwnedCertRevocationList::from_der(copy.as_deref().unwrap_or(list)).ok()?.into());
+            if let Some(copy) = copy {
+                old_lists.push((signed_part(&copy)?.to_vec(), signed_part(list)?.to_vec()));
+            }
+        }
+        Some(Authorities { anchors, originals, revoked, old_lists })
     }
 
     /// Checks that `chain` leads to a trusted authority. `chain` begins with the peer's own certificate, `side` is the
@@ -77,7 +94,12 @@ impl Authorities {
         let signature_count = AtomicUsize::new(0);
         let verifiers: Vec<_> = algorithms
             .iter()
-            .map(|inner| OriginalVerifier { inner: *inner, copies: &copies, signature_count: &signature_count })
+            .map(|inner| OriginalVerifier {
+                inner: *inner,
+                copies: &copies,
+                old_lists: &self.old_lists,
+                signature_count: &signature_count,
+            })
             .collect();
         let verifiers: Vec<&dyn SignatureVerificationAlgorithm> = verifiers.iter().map(|it| it as _).collect();
         let lists: Vec<_> = self.revoked.iter().collect();
@@ -186,6 +208,17 @@ impl<'a> WebpkiCopy<'a> {
         let signed = der::encode(SEQUENCE, &[&fields.concat()]);
         Some(WebpkiCopy { der: der::encode(SEQUENCE, &[&signed, algorithm, signature]).into(), original })
     }
+}
+
+/// A revocation list of version 1 with the version and the list number that webpki requires, and its old signature.
+/// `None` for any other list. `openssl ca` writes version 1 unless it is configured to number its lists.
+fn as_version_2(mut list: &[u8]) -> Option<Vec<u8>> {
+    const VERSION_2: &[u8] = &[0x02, 1, 1];
+    const NUMBER_0: &[u8] = &[0xa0, 14, SEQUENCE, 12, SEQUENCE, 10, OID, 3, 0x55, 0x1d, 20, OCTETS, 3, 0x02, 1, 0];
+    let [mut signed, algorithm, signature] = der::split(der::take(&mut list, SEQUENCE)?)?[..] else { return None };
+    // Version 1 has no version field, and so begins with the signature's algorithm.
+    let fields = der::take(&mut signed, SEQUENCE).filter(|it| it.starts_with(&[SEQUENCE]))?;
+    Some(der::encode(SEQUENCE, &[&der::encode(SEQUENCE, &[VERSION_2, fields, NUMBER_0]), algorithm, signature]))
 }
 
 /// The extension as the copy has it; empty if it is left out.
@@ -351,6 +384,7 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
 struct OriginalVerifier<'a> {
     inner: &'static dyn SignatureVerificationAlgorithm,
     copies: &'a [WebpkiCopy<'a>],
+    old_lists: &'a [(Vec<u8>, Vec<u8>)],
     /// The number of signatures verified for this chain so far, by all verifiers together.
     signature_count: &'a AtomicUsize,
 }
@@ -360,8 +394,9 @@ impl SignatureVerificationAlgorithm for OriginalVerifier<'_> {
         if self.signature_count.fetch_add(1, Relaxed) >= SIGNATURES_MAX {
             return Err(InvalidSignature);
         }
-        // If `message` is not one of the copies, it is a revocation list, and is verified as it is.
-        let signed = original_of(self.copies, message).map_or(Some(message), |copy| signed_part(copy.original));
+        // If `message` is not one of the copies, it is a revocation list.
+        let list = self.old_lists.iter().find(|(copy, _)| copy == message).map_or(message, |(_, original)| original);
+        let signed = original_of(self.copies, message).map_or(Some(list), |copy| signed_part(copy.original));
         self.inner.verify_signature(key, signed.ok_or(InvalidSignature)?, signature)
     }
 

@@ -8,7 +8,7 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_sig
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use webpki::{OwnedCertRevocationList, RawPublicKeyEntity};
+use webpki::RawPublicKeyEntity;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
@@ -43,11 +43,9 @@ impl Trust {
             return Err("no certificate in it can be read".to_owned());
         }
         let checks_revocation = !revoked.is_empty();
-        let lists = revoked.iter().map(|list| OwnedCertRevocationList::from_der(list).map(Into::into));
-        let lists = lists
-            .collect::<Result<_, _>>()
-            .map_err(|_| "a list of revoked certificates is damaged, or not of version 2")?;
-        let authorities = Authorities::new(trusted.iter().filter(|one| is_authority(one)), lists);
+        let authorities = Authorities::new(trusted.iter().filter(|one| is_authority(one)), &revoked).ok_or(
+            "a list of revoked certificates is damaged, lacks its next update, or is a delta or indirect list",
+        )?;
         let algorithms = provider.signature_verification_algorithms;
         Ok(Trust {
             authorities,
