@@ -1,5 +1,6 @@
 """The tools name the certificate that would be rejected, and the reason why there is no quorum."""
 
+import base64
 import json
 import shutil
 import subprocess
@@ -93,6 +94,87 @@ def test_host_names_are_verified_once_all_members_have_passed(ensemble: Make, tm
     made.wait_serving(made.members[:2])
     until(desk, ["status"], "DEGRADED", "rejects the certificate of server 3 (CN=elsewhere")
     assert not made[3].serves()
+
+
+def issue(keys: Path, name: str, ca: str, usage: str, hosts: str = NAMES) -> Path:
+    """NAME.pem: a key, and a certificate with one extended key usage from the CA that `cert` has put into the directory `ca`."""
+    names = ",".join(("IP:" if it[0].isdigit() else "DNS:") + it for it in hosts.split(","))
+    extensions = ["basicConstraints=CA:FALSE", f"extendedKeyUsage={usage}", f"subjectAltName={names}"]
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", f"/CN={name}",
+                    "-keyout", "key", "-out", "certificate", "-days", "100", "-CA", f"{ca}/authority.pem", "-CAkey", f"{ca}/authority.key",
+                    *(word for it in extensions for word in ("-addext", it))], cwd=keys, check=True)
+    (keys / f"{name}.pem").write_text((keys / "key").read_text() + (keys / "certificate").read_text())
+    return keys / f"{name}.pem"
+
+
+def test_separate_stores_for_serving_and_for_calling(ensemble: Make, tmp_path: Path) -> None:
+    desk = with_quorum_tls(made := ensemble(start=False), tmp_path)
+    serves, calls = issue(tmp_path, "serves", "old", "serverAuth"), issue(tmp_path, "calls", "new", "clientAuth")
+    unnamed = issue(tmp_path, "unnamed", "new", "clientAuth", "elsewhere")
+    for member in made.members:
+        shutil.copy(serves, tmp_path / f"{member.sid}.pem")
+        own = shutil.copy(unnamed, tmp_path / f"{member.sid}-calls.pem")
+        member.settings += f"ssl.quorum.client.keyStore.location={own}\n"
+        member.settings += f"ssl.quorum.server.trustStore.location={tmp_path}/new/authority.pem\n"
+    made.__enter__()
+    # The served certificates name their hosts, but verifying from now on would lock every caller out.
+    until(desk, ["status"], "GOOD", "Host names are not verified", "ssl.quorum.client.keyStore of server", "(CN=unnamed")
+    assert not any("host names are verified from now on" in it.log.read_text() for it in made.members)
+    for member in made.members:
+        shutil.copy(calls, tmp_path / f"{member.sid}-calls.pem")
+    wait_for("all verify", lambda: all("host names are verified from now on" in it.log.read_text() for it in made.members), 90)
+    made[3].restart()
+    made.settle()
+    report = desk.run("check-config", made[1].cfg)
+    assert "calls with the certificate of CN=calls" in report and "would reject" not in report and "key usage" not in report
+    shutil.copy(issue(tmp_path, "wrong", "new", "serverAuth"), tmp_path / "1-calls.pem")
+    until(desk, ["status"], "rejects the certificate of server 1 (CN=wrong", "ssl.quorum.client.keyStore, which is not meant for this use")
+
+
+def test_commands_call_with_the_client_key_store(ensemble: Make, tmp_path: Path) -> None:
+    desk = Desk(made := ensemble(1, start=False))
+    for ca in "old", "new":
+        desk.run("cert", tmp_path / ca, NAMES)
+    serves, calls = issue(tmp_path, "serves", "old", "serverAuth"), issue(tmp_path, "calls", "new", "clientAuth")
+    callers = shutil.copy(tmp_path / "old/authority.pem", tmp_path / "callers.pem")
+    stores = [f"ssl.keyStore.location={serves}", f"ssl.client.keyStore.location={calls}", f"ssl.server.trustStore.location={callers}"]
+    made[1].settings += "\n".join([*stores, "client.portUnification=true", "ringkeeper.adminUsesClientTls=true\n"])
+    made.__enter__()
+    # Without a plain client port, `health` calls the admin port.
+    (only_tls := tmp_path / "only-tls.cfg").write_text(made[1].cfg.read_text().replace("clientPort", "secureClientPort")
+                                                       .replace("client.portUnification=true", ""))
+    desk.run("health", only_tls, code=1)
+    shutil.copy(tmp_path / "new/authority.pem", callers)
+    wait_for("the trust store is reloaded", lambda: desk.spawn("health", only_tls).wait() == 0, 90, 0.5)
+    (tmp_path / "zkCli.sh").symlink_to(servers.ringkeeper_binary())
+    properties = [*stores, f"ssl.trustStore.location={tmp_path}/old/authority.pem", "client.secure=true"]
+    said = subprocess.run([tmp_path / "zkCli.sh", "-server", made[1].where, "whoami"], check=True, capture_output=True, text=True,
+                          env={"CLIENT_JVMFLAGS": " ".join(f"-Dzookeeper.{it}" for it in properties)})
+    assert "x509: CN=calls" in said.stdout
+
+
+def test_the_revocation_flag_with_a_list_of_version_1(ensemble: Make, tmp_path: Path) -> None:
+    desk = Desk(made := ensemble(1, start=False))
+    desk.run("cert", tmp_path / "ca", NAMES, "--client", "good", "--client", "revoked")
+    (tmp_path / "index").touch()
+    (tmp_path / "cnf").write_text("[ca]\ndefault_ca=c\n[c]\ndatabase=index\ndefault_md=sha256\n")
+    for words in ["-revoke", "ca/revoked.pem"], ["-gencrl", "-crldays", "9", "-out", "list"]:
+        subprocess.run(["openssl", "ca", "-config", "cnf", "-cert", "ca/authority.pem", "-keyfile", "ca/authority.key", *words],
+                       cwd=tmp_path, check=True)
+    made[1].settings += (f"client.portUnification=true\nssl.keyStore.location={tmp_path}/ca/localhost.pem\n"
+                         f"ssl.trustStore.location={tmp_path}/ca/authority.pem\ncom.sun.net.ssl.checkRevocation=true\n")
+    assert "checkRevocation=true cannot be honoured" in desk.run("check-config", made[1].write_configuration(), code=2)
+    made[1].settings += f"ringkeeper.sslCrlFile={tmp_path}/list\n"
+    made.__enter__()
+    whoami = ["shell", "whoami", "--connect-timeout", 2, "--trust-store", tmp_path / "ca/authority.pem", "--key-store"]
+    until(desk, [*whoami, tmp_path / "ca/good.pem"], "CN=good")
+    until(desk, [*whoami, tmp_path / "ca/revoked.pem"], "is revoked")
+    # The list's own signature still counts.
+    first, *lines, last = (tmp_path / "list").read_text().splitlines()
+    forged = bytearray(base64.b64decode("".join(lines)))
+    forged[-1] ^= 1
+    (tmp_path / "list").write_text(f"{first}\n{base64.encodebytes(forged).decode()}{last}\n")
+    wait_for("nobody is admitted", lambda: desk.spawn(*whoami, tmp_path / "ca/good.pem").wait() != 0, 90, 0.5)
 
 
 def test_rejected_handshakes_prevent_a_quorum(ensemble: Make, tmp_path: Path) -> None:

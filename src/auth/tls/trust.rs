@@ -8,22 +8,21 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_sig
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use webpki::{OwnedCertRevocationList, RawPublicKeyEntity};
+use webpki::RawPublicKeyEntity;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
 use super::chain::{Algorithms, Authorities};
 use super::diagnosis;
-use super::purposes::Side;
-use super::settings::ClientAuth;
+use super::settings::{ClientAuth, Side};
 
 #[derive(Debug)]
 pub(super) struct Trust {
     authorities: Authorities,
     /// The subjects in the trust store. They are sent to clients, to help them choose a certificate.
     hints: Vec<DistinguishedName>,
-    trusted: Vec<CertificateDer<'static>>,
+    pub(super) trusted: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
     requires_certificate: bool,
     /// Whether revocation lists are configured. A certificate is then also refused if its CA has no list here.
@@ -44,11 +43,9 @@ impl Trust {
             return Err("no certificate in it can be read".to_owned());
         }
         let checks_revocation = !revoked.is_empty();
-        let lists = revoked.iter().map(|list| OwnedCertRevocationList::from_der(list).map(Into::into));
-        let lists = lists
-            .collect::<Result<_, _>>()
-            .map_err(|_| "a list of revoked certificates is damaged, or not of version 2")?;
-        let authorities = Authorities::new(trusted.iter().filter(|one| is_authority(one)), lists);
+        let authorities = Authorities::new(trusted.iter().filter(|one| is_authority(one)), &revoked).ok_or(
+            "a list of revoked certificates is damaged, lacks its next update, or is a delta or indirect list",
+        )?;
         let algorithms = provider.signature_verification_algorithms;
         Ok(Trust {
             authorities,
@@ -70,7 +67,8 @@ impl Trust {
             && X509Certificate::from_der(certificate).is_ok_and(is_valid)
     }
 
-    fn verify_chain(
+    /// `side` is that of the certificate's holder.
+    pub(super) fn verify_chain(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
