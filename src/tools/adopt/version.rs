@@ -46,6 +46,7 @@ const INTRODUCED: [(Version, &[&str]); 12] = [
     (
         V3_10,
         &[
+            "com.sun.net.ssl.checkRevocation",
             "metricsProvider.httpsPort",
             "metricsProvider.ssl.",
             "ssl.client.keyStore.",
