@@ -1,17 +1,19 @@
 //! The directories of an Apache that `adopt` has replaced. They are not the server's own, so their files stay.
 //!
-//! The file [`FLAG`] in ringkeeper's `dataDir` shows that the import is complete. It has Apache's `dataDir` and
-//! `dataLogDir`, a line each. Up to release 0.8.0 it was empty. Apache's files are leftovers if they are older than it.
+//! The file [`FLAG`] in ringkeeper's `dataDir` shows that the import is complete. Its lines are Apache's `dataDir`, its
+//! `dataLogDir`, its last zxid, and the name, size and time of each of its files. Release 0.8.0 left the file empty.
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use ringkeeper_sys::layout::{APACHE, is_same_directory};
+use ringkeeper_sys::layout::APACHE;
 
+use super::beside::last_apache_zxid;
 use super::take_over::create_like_parent;
 use super::{ConvertError, blocker, files};
 
@@ -34,7 +36,7 @@ impl Adopted {
     pub(super) fn read(data_dir: &Path) -> Option<Adopted> {
         let text = fs::read(data_dir.join(FLAG)).ok()?;
         let lines = Vec::from_iter(text.split(|byte| *byte == b'\n').map(|line| Path::new(OsStr::from_bytes(line))));
-        let [snapshots, logs, _] = lines[..] else { return None };
+        let [snapshots, logs, _, ..] = lines[..] else { return None };
         Some(Adopted::new(data_dir, snapshots, logs))
     }
 
@@ -42,9 +44,10 @@ impl Adopted {
         self.dirs.each_ref().map(|dir| dir.join(APACHE))
     }
 
-    /// Whether `folder` has this Apache's snapshots.
-    pub(super) fn is_source(&self, folder: &Path) -> bool {
-        is_same_directory(&self.folders()[0], folder)
+    /// Whether Apache could start, as far as this user can see.
+    pub(super) fn is_unblocked(&self) -> bool {
+        let blocker = self.folders()[1].join(blocker::NAME);
+        self.dirs[1].is_dir() && blocker.try_exists().is_ok_and(|exists| !exists)
     }
 
     /// Keeps Apache from starting. The blocker is with the logs, where every release looks for it.
@@ -59,13 +62,10 @@ impl Adopted {
 
     /// Writes the flag. Apache's present files are leftovers from now on.
     pub fn record(&self) -> Result<(), ConvertError> {
-        let text = self.dirs.each_ref().map(|dir| [dir.as_os_str().as_bytes(), b"\n"].concat());
-        files::publish(&self.flag, &text.concat())
-    }
-
-    /// Empties the flag, so that the server no longer looks at Apache's directories.
-    pub(super) fn forget(&self) -> Result<(), ConvertError> {
-        files::publish(&self.flag, b"")
+        let lines = Vec::from_iter([self.zxid_line()].into_iter().chain(self.file_lines()));
+        let dirs = self.dirs.iter().map(|dir| dir.as_os_str().as_bytes());
+        let text = dirs.chain(lines.iter().map(String::as_bytes)).flat_map(|line| [line, b"\n"]);
+        files::publish(&self.flag, &Vec::from_iter(text).concat())
     }
 
     /// Whether a file of Apache's was changed after `time`.
@@ -73,15 +73,33 @@ impl Adopted {
         self.files().any(|(_, file)| file.modified().is_ok_and(|it| it > time))
     }
 
-    /// The names of Apache's files that are not leftovers. A restore keeps the time of a file's last change, but not the
-    /// time of its creation.
-    pub fn new_files(&self) -> Vec<String> {
-        let Ok(flag) = self.flag.metadata() else { return Vec::new() };
-        let is_later = |time: io::Result<SystemTime>| time.ok() > flag.modified().ok();
-        // If the flag was created after its last change, the whole host is a copy.
-        let is_new =
-            |file: &fs::Metadata| is_later(file.modified()) || is_later(file.created()) && !is_later(flag.created());
-        self.files().filter(|(_, file)| is_new(file)).map(|(name, _)| name).collect()
+    fn has_later_file(&self) -> bool {
+        files::modified(&self.flag).is_some_and(|time| self.has_changed_since(time))
+    }
+
+    /// Whether there is new data, or any other sign that Apache has run. A step of `adopt` stops at both.
+    pub fn has_changed(&self) -> bool {
+        self.has_later_file() || self.has_new_data()
+    }
+
+    /// Whether Apache's files were restored, or Apache has written, since the flag was written. A purge only removes
+    /// files, and a copy keeps the last zxid, so neither counts.
+    pub(super) fn has_new_data(&self) -> bool {
+        let text = fs::read(&self.flag).unwrap_or_default();
+        let text = String::from_utf8_lossy(&text);
+        match Vec::from_iter(text.lines().skip(2)).split_first() {
+            None => self.has_later_file(),
+            Some((zxid, known)) => self.file_lines().any(|it| !known.contains(&&*it)) && self.zxid_line() != *zxid,
+        }
+    }
+
+    fn zxid_line(&self) -> String {
+        last_apache_zxid(&self.dirs[0], &self.dirs[1]).to_string()
+    }
+
+    fn file_lines(&self) -> impl Iterator<Item = String> {
+        let data = self.files().filter(|(name, _)| name.starts_with("snapshot.") || name.starts_with("log."));
+        data.map(|(name, file)| format!("{} {} {}", name.escape_debug(), file.len(), file.mtime()))
     }
 
     /// A directory that this user may not look into, and whose entries have changed since the import.

@@ -103,21 +103,32 @@ impl fmt::Display for Unimported {
             let found = distinct.iter().map(|dir| dir.join(name)).filter(|it| it.exists());
             Vec::from_iter(found.map(|it| it.display().to_string())).join(" and ")
         };
-        let blockers = list(&self.apache, &format!("{APACHE}/{}", blocker::NAME));
+        write!(
+            f,
+            "Apache ZooKeeper's files in {theirs} are not this server's data: they were restored, or Apache has run. \
+             To discard them, move {theirs} away. To serve them instead, ",
+            theirs = list(&self.apache, APACHE),
+        )?;
+        let (ours, blockers) = (list(&self.ours, OURS), list(&self.apache, &format!("{APACHE}/{}", blocker::NAME)));
+        if !ours.is_empty() {
+            write!(f, "move {ours} away, then ")?;
+        }
+        if !is_same_directory(&self.apache[0], &self.ours[0]) {
+            return write!(f, "run the step `start` of the migration script");
+        }
+        if !blockers.is_empty() {
+            write!(f, "delete {blockers}, and ")?;
+        }
         // The backup may be from a server without a dataLogDir.
         let log_dir = self.apache.iter().rfind(|dir| Contents::of(&dir.join(APACHE)).journal);
         write!(
             f,
-            "Apache ZooKeeper's files in {theirs} are not this server's data: they were restored, or Apache has run. \
-             To discard them, move {theirs} away. To serve them instead, move {} away{}, and run `ringkeeper import \
-             {} --apache-log-dir {} --data-dir {} --data-log-dir {}`; a container imports them at its next start",
-            list(&self.ours, OURS),
-            if blockers.is_empty() { blockers } else { format!(", delete {blockers}") },
+            "run `ringkeeper import {} --apache-log-dir {} --data-dir {} --data-log-dir {}`; a container imports \
+             them at its next start",
             self.apache[0].display(),
             log_dir.unwrap_or(&self.apache[1]).display(),
             self.ours[0].display(),
             self.ours[1].display(),
-            theirs = list(&self.apache, APACHE),
         )
     }
 }
@@ -135,9 +146,9 @@ impl Volume<'_> {
     ///
     /// Errors: [`ConvertError::Unimported`]. No server may start then.
     pub fn judge(&self, media: &dyn BootMedia) -> Result<Beside, ConvertError> {
-        // After `finish`, Apache's directories may have a new use.
-        let is_migrating = self.data_dir.join(OURS).join(MIGRATING).exists();
-        if let Some(adopted) = Adopted::read(self.data_dir).filter(|_| is_migrating) {
+        // After `finish`, Apache's directories may have a new use. The marker leaves with ringkeeper's data.
+        let is_watched = self.is_migrating() || !Contents::of(&self.data_dir.join(OURS)).snapshots;
+        if let Some(adopted) = Adopted::read(self.data_dir).filter(|_| is_watched) {
             self.judge_adopted(&adopted, media)?;
         }
         let Some(apache_last) = LastApacheTxn::find(self.data_dir, self.apache_log_dir) else {
@@ -146,11 +157,24 @@ impl Volume<'_> {
         self.compare(&apache_last, media).ok_or_else(|| self.unimported([self.data_dir, self.apache_log_dir]))
     }
 
+    fn is_migrating(&self) -> bool {
+        self.data_dir.join(OURS).join(MIGRATING).exists()
+    }
+
+    /// Where Apache's files were moved to, if that directory is still there.
+    pub fn archive(&self) -> Option<PathBuf> {
+        let is_archive = |name: &String| {
+            let name = name.strip_prefix("version-2.").unwrap_or(name);
+            name.starts_with("imported-") || name.starts_with("unused-")
+        };
+        let find = |dir: PathBuf| Some(dir.join(files::names(&dir).ok()?.into_iter().rfind(is_archive)?));
+        find(self.data_dir.into()).or_else(|| find(self.data_dir.join(APACHE)))
+    }
+
     /// Fails if the directories that `adopt` has left have new data. Returns whether they have an export instead.
     fn judge_adopted(&self, adopted: &Adopted, media: &dyn BootMedia) -> Result<bool, ConvertError> {
         let dirs = adopted.dirs.each_ref().map(PathBuf::as_path);
-        let is_data = |name: &String| name.starts_with("snapshot.") || name.starts_with("log.");
-        match adopted.new_files().iter().any(is_data) {
+        match adopted.has_new_data() {
             true if !has_own_data(dirs, None, media) => Err(self.unimported(dirs)),
             is_export => Ok(is_export),
         }
@@ -161,11 +185,15 @@ impl Volume<'_> {
         let adopted = Adopted::read(self.data_dir)?;
         let text = match self.judge_adopted(&adopted, media) {
             Err(error) => error.to_string(),
-            Ok(true) => {
-                let blocked = adopted.block().and_then(|()| adopted.record());
-                return blocked.inspect_err(|_| drop(adopted.forget())).err().map(Warning::unblocked);
+            Ok(is_export) if is_export || self.is_migrating() && adopted.is_unblocked() => {
+                let recorded = if is_export { adopted.record() } else { Ok(()) };
+                let text = format!(
+                    "cannot block Apache: {}. Run the step `start` of the migration script",
+                    recorded.and_then(|()| adopted.block()).err()?
+                );
+                return Some(Warning { code: "RK1610", text });
             }
-            Ok(false) => format!(
+            Ok(_) => format!(
                 "{} has changed since the migration, and this user cannot read it. A backup that was restored there is \
                  not served. If there is none, run `touch {}`",
                 adopted.changed_unreadable_dir()?.display(),
@@ -227,6 +255,10 @@ impl Volume<'_> {
             None => Some(Beside::Unknown(zxid)),
         }
     }
+}
+
+pub(super) fn last_apache_zxid(data_dir: &Path, data_log_dir: &Path) -> Zxid {
+    LastApacheTxn::find(data_dir, data_log_dir).map_or(Zxid::ZERO, |last| last.zxid)
 }
 
 fn own_state(media: &dyn BootMedia) -> Option<State> {

@@ -12,12 +12,11 @@ use ringkeeper_sys::layout::{self, is_same_directory};
 use ringkeeper_wire::base::{Epoch, SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, Entry, Txn};
 
-use super::adopted::Adopted;
 use super::apache_snapshot::{self, ApacheSnapshot};
 use super::beside::{Beside, Note};
 use super::{
-    BACKUP_ADVICE, ConvertError, Progress, Report, Volume, Warning, apache_log, blocker, copy_epochs, files, io_error,
-    refused, running, tree_rules,
+    BACKUP_ADVICE, ConvertError, Progress, Report, Volume, Warning, apache_log, blocker, files, io_error, refused,
+    running, tree_rules,
 };
 
 /// For a session whose timeout is lost: the longest that ZooKeeper grants by default.
@@ -96,19 +95,12 @@ pub fn import(
         }
         report.written = write_snapshot(&ringkeeper_dir, &head, &mut state.into_state_at(head.zxid), report_progress)
             .inspect_err(|_| drop(std::fs::remove_file(Note::path(data_dir))))?;
-        let failure = match (Note::read(data_dir), Adopted::read(data_dir)) {
-            (Some(Note::Leftovers(zxid)), _) if is_in_place => {
-                let apache_log_dir = logs.parent().filter(|_| logs.ends_with(files::APACHE)).unwrap_or(data_dir);
-                let volume = Volume { data_dir, journal_dir: data_log_dir, apache_log_dir };
-                volume.block_apache(Beside::Imported(zxid), true, &mut |line| report.notes.push(line.into())).err()
-            }
-            (_, Some(adopted)) if adopted.is_source(&source) => {
-                let blocked = copy_epochs(&source, &ringkeeper_dir).and(adopted.block());
-                blocked.and(adopted.record()).err()
-            }
-            _ => None,
-        };
-        report.notes.extend(failure.map(Warning::unblocked).map(|it| format!("{} [{}]", it.text, it.code)));
+        if is_in_place && let Some(Note::Leftovers(zxid)) = Note::read(data_dir) {
+            let apache_log_dir = logs.parent().filter(|_| logs.ends_with(files::APACHE)).unwrap_or(data_dir);
+            let volume = Volume { data_dir, journal_dir: data_log_dir, apache_log_dir };
+            let blocked = volume.block_apache(Beside::Imported(zxid), true, &mut |line| report.notes.push(line.into()));
+            report.notes.extend(blocked.err().map(Warning::unblocked).map(|it| format!("{} [{}]", it.text, it.code)));
+        }
         Ok(())
     })?;
     Ok(report)

@@ -189,8 +189,19 @@ impl<'a> Volume<'a> {
         layout::check_roles(self.data_dir, self.journal_dir)?;
         let folder = apache_dir.join(APACHE);
         if !is_same_directory(apache_dir, self.data_dir) || !Holdings::of(self.data_dir, self.journal_dir)?.ours {
-            let report = export(self.data_dir, media, apache_dir, options, report_progress)?;
-            return blocker::remove(&folder).map(|()| report);
+            let mut report = export(self.data_dir, media, apache_dir, options, report_progress)?;
+            blocker::remove(&folder)?;
+            // It stays, because this export may be only a copy.
+            let logs = self.journal_dir.join(APACHE);
+            if blocker::exists(&logs) {
+                let file = logs.join(blocker::NAME);
+                report.notes.push(format!(
+                    "if Apache is to keep its logs in {}, delete {}",
+                    logs.display(),
+                    file.display()
+                ));
+            }
+            return Ok(report);
         }
         let (report, _locks) = self.export_beside_blocker(self.judge(media)?, media, options, report_progress)?;
         self.prepare_apache_log_dir()?;

@@ -58,6 +58,7 @@ def steps_that_must_refuse():
     with Host(4) as host:
         kafkas_with_flags_in_the_unit(host, "")
         write(host, "Apache", 0)
+        host.run("tar cf old.tar -C /var/zk version-2")
         refuses(host, "ringkeeper import /var/zk --data-dir copy", "Apache still runs")
         refuses(host, f"echo authProvider.2=com.example.Own >>{host.zoo_cfg}; ringkeeper adopt {host.zoo_cfg} >plan", "com.example.Own")
         host.run(f"if sh plan prepare; then exit 1; fi; sed -i '$d' {host.zoo_cfg}; ringkeeper adopt {host.zoo_cfg} >plan")
@@ -76,9 +77,13 @@ def steps_that_must_refuse():
         refuses(host, f"{OPERATOR}; ringkeeper shell create /ttl --ttl 1h; sh plan back", "RK2320")
         host.run(f"{OPERATOR}; systemctl is-active ringkeeper; ringkeeper shell rm /ttl")
         refuses(host, "touch /var/zk/version-2/new; sh plan back", "Apache has run")
-        # A restore keeps the files' times.
-        refuses(host, "cd /var/zk; rm version-2/new; tar cf old.tar version-2; rm -r version-2; tar xf old.tar; cd -; sh plan start", "restored")
         write(host, "ringkeeper", 3)
+        # A restore keeps the files' times.
+        refuses(host, "rm -r /var/zk/version-2; tar xf old.tar -C /var/zk; sh plan start", "restored")
+        host.run("data=/var/lib/ringkeeper/ringkeeper; systemctl stop ringkeeper; mv $data away; sh plan start; test -e $data/migrating")
+        write(host, "ringkeeper", 1)
+        host.run("sh plan back")
+        write(host, "Apache", 2)
 
 
 def a_host_that_changes_between_the_steps():

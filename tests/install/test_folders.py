@@ -295,17 +295,36 @@ def test_a_restore_into_the_directories_that_adopt_has_left():
     theirs, host = standalone().copy(apache()[1], "version-2"), standalone()
     dirs = ["--data-dir", host.data, "--data-log-dir", host.data_log]
     run(BINARY, "import", theirs.data, "--apache-log-dir", theirs.data_log, *dirs)
+    # Files that are newer than such a short flag, but have the server's present data, are recorded as leftovers.
     (host.data / "imported").write_text(f"{theirs.data}\n{theirs.data_log}\n")
-    expect("RK16" not in host.has("old", "new", new=["ours"]).words, host.words)
+    os.utime(host.data / "imported", (0, 0))
+    (host.data / "ringkeeper/migrating").touch()
+    expect("RK16" not in host.has("old", "new", new=["ours"]).words and (theirs.data_log / BLOCKER).exists(), host.words)
+    # Neither a purge, nor a copy with new times, nor a lost blocker makes a restore of leftovers.
+    for log in theirs.data_log.glob("version-2/log.*"):
+        shutil.move(log, theirs.directory)
+    expect("RK16" not in host.has("old", "new", "ours").words and (theirs.data_log / BLOCKER).exists(), host.words)
+    for log in theirs.directory.glob("log.*"):
+        shutil.copyfile(log, theirs.data_log / "version-2" / log.name)
+        os.utime(theirs.data_log / "version-2" / log.name, (1, 1))
+    expect("RK16" not in host.has("old", "new", "ours").words, host.words)
     theirs.move_away("version-2")
     theirs.copy(apache()[0], "version-2")
     for file in theirs.directory.glob("*/version-2/*"):
-        file.touch()
+        os.utime(file, (2, 2))
+    expect("the step `start`" in host.is_refused("RK1604"), "the advice does not fit")
     # After `finish`, the directories may have a new use.
+    (host.data / "ringkeeper/migrating").unlink()
     expect("RK1607" in host.has("old", "new", "ours").words, host.words)
-    (host.data / "ringkeeper/migrating").touch()
-    host.follow(host.is_refused("RK1604"), "To serve them instead")
-    expect("RK16" not in host.has("old").words and (theirs.data_log / BLOCKER).exists(), host.words)
+    host.move_away("ringkeeper")
+    host.is_refused("RK1604")
+
+
+def test_a_lost_directory_gives_no_empty_tree_after_an_import_in_place():
+    host = standalone().copy(apache()[0], "version-2")
+    host.convert()
+    host.has("old").move_away("ringkeeper")
+    expect("version-2.imported-" in host.is_refused("RK1603"), "the old files are not named")
 
 
 def test_leftovers_that_cannot_be_moved_never_stop_a_start():

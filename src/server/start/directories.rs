@@ -110,6 +110,21 @@ impl DirectoryState {
                     log_dir.display()
                 ),
             )),
+            (Beside::Nothing, _)
+                if is_standalone
+                    && Contents::of(dirs.snapshot_folder()).is_empty()
+                    && !is_unreadable(&dirs)
+                    && let Some(archive) = Volume::of(data_dir, log_dir).archive() =>
+            {
+                Err(DataError::new(
+                    "RK1603",
+                    format!(
+                        "this server has had data, but only Apache ZooKeeper's old files are left, in {}. Put the \
+                         directory `ringkeeper` back. To start with an empty tree instead, move those files away",
+                        archive.display()
+                    ),
+                ))
+            }
             // A standalone server cannot fetch vanished data from a leader, so it must not start. An unreadable
             // directory proves no loss: the user who runs `check-config` may just lack permission.
             (_, Some(mark)) if is_standalone && !found.has_data && !is_unreadable(&dirs) => Err(DataError::new(

@@ -325,7 +325,7 @@ mod tests {
     fn the_version_starts_with_a_number_of_zookeepers() {
         let (number, rest) = VERSION.split_once('-').unwrap();
         let parts: Vec<u32> = number.split('.').map(|part| part.parse().unwrap()).collect();
-        assert_eq!(parts, [3, 9, 5]);
+        assert_eq!(parts, [3, 9, 7]);
         let (ours, date) = rest.split_once(", built on ").unwrap();
         assert!(ours.starts_with(concat!("ringkeeper-", env!("CARGO_PKG_VERSION"), "-")), "{ours}");
         assert!(!date.is_empty());

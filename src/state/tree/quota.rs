@@ -100,12 +100,13 @@ impl<'a> StatsTrack<'a> {
         Some(track)
     }
 
-    /// Stricter than [`StatsTrack::parse`], which also reads a pair that is empty, or lacks its key or value.
+    /// Stricter than [`StatsTrack::parse`], which also reads a leading separator, and a pair without a key or a value.
     #[cold]
     fn is_well_formed(data: &[u8]) -> bool {
         let is_pair = |pair: &str| !pair.starts_with('=') && pair.trim_end_matches('=').contains('=');
         let text = std::str::from_utf8(data).unwrap_or_default().trim_end_matches([',', ';']);
-        StatsTrack::parse(Some(data)).is_some() && text.split_terminator([',', ';']).all(is_pair)
+        let are_pairs = text.split([',', ';']).filter(|pair| !pair.is_empty()).all(is_pair);
+        StatsTrack::parse(Some(data)).is_some() && !text.starts_with([',', ';']) && are_pairs
     }
 
     fn limits(&self) -> Limits {
@@ -400,10 +401,10 @@ mod tests {
         let long = "x=1;".repeat(limits::QUOTA_TEXT_BYTES_MAX);
         for leaf in [LIMITS, USAGE] {
             let is_refused = |text: &str| is_malformed_quota(&format!("{PREFIX}a/b/{leaf}"), Some(text.as_bytes()));
-            for text in ["", ";", "count=-1,bytes=-1=;byteHardLimit=1000", "count=+5,", "other=1"] {
+            for text in ["", ";", "count=-1,bytes=-1=;byteHardLimit=1000", "count=+5,", "a=1,;b=2"] {
                 assert!(!is_refused(text), "{text}");
             }
-            for text in ["bytes=1k", "count", "count=", "=5", "count=1,,bytes=1", "count=1\n", "count= 1", &long] {
+            for text in ["bytes=1k", "count", "count=", "=5", ",count=1", "count=1\n", "count= 1", &long] {
                 assert!(is_refused(text), "{text}");
             }
             assert!(is_malformed_quota(&format!("{PREFIX}a/{leaf}"), None));

@@ -78,7 +78,7 @@ pub(super) fn back(host: &mut Host) -> Outcome {
 /// Fails if Apache has run since the import, or its files were restored. Each server may then have data that the other
 /// lacks.
 pub(super) fn fail_if_apache_ran_again(host: &Host) -> Result<(), String> {
-    if !host.adopted().new_files().is_empty() {
+    if host.adopted().has_changed() {
         let ours = Volume::of(&host.args.data_dir, host.args.journal_dir());
         return Err(ours.unimported([&host.apache.data_dir, &host.apache.log_dir]).to_string());
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::error::CommandError;
 use ringkeeper_client::Answer;
 use ringkeeper_config::{Config, Request};
+use ringkeeper_convert::Holdings;
 use ringkeeper_convert::running::{self, Running};
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::Zxid;
@@ -293,6 +294,12 @@ fn refuse_running_apache(host: &Host, advice: &str) -> Result<(), String> {
 /// The step `start`: imports the data if necessary, starts ringkeeper, and waits until it serves. `quorum` says whether
 /// the other members are known to be running.
 pub(super) fn start(host: &mut Host, quorum: Quorum) -> Outcome {
+    if has_moved(host)? && is_restore_chosen(host)? {
+        // The restored data may end before the zxid that Apache had reached.
+        host.record.zxid = None;
+        host.save_phase(Phase::Stopped)?;
+        ringkeeper_sys::durable::remove(&host.import_flag()).map_err(at(&host.import_flag()))?;
+    }
     if has_moved(host)? {
         outln!("This host has moved.");
         super::back::fail_if_apache_ran_again(host)?;
@@ -331,6 +338,12 @@ pub(super) fn start(host: &mut Host, quorum: Quorum) -> Outcome {
     }
     outln!("serving as {mode}");
     Ok(())
+}
+
+/// Whether Apache's directories have new data, and the operator has moved ringkeeper's data away (RK1604).
+fn is_restore_chosen(host: &Host) -> Outcome<bool> {
+    let has_data = Holdings::of(&host.args.data_dir, host.args.journal_dir())?.ours;
+    Ok(!has_data && host.ringkeeper_process().is_none() && host.adopted().has_changed())
 }
 
 /// Converts Apache's data, and writes the blocker file. The result of an interrupted import is renamed first.

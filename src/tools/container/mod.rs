@@ -231,8 +231,8 @@ fn explain_guessed_journal(data: &Path, journal: &Path) {
         );
     } else if let Some(dir) = directories::known_log_dirs().find(is_unknown) {
         tracing::info!(
-            "the journal is in {0}, because this runtime does not show whether {1} outlasts the container. To keep it \
-             there, set ZOO_DATA_LOG_DIR={1}",
+            "the journal is in {0}, because this runtime does not show whether {1} outlasts the container. To use that \
+             volume, stop the container, move ringkeeper/journal.* there, and set ZOO_DATA_LOG_DIR={1}",
             journal.display(),
             dir.display()
         );

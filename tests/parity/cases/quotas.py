@@ -165,7 +165,7 @@ def root(s):
 def malformed(s):
     a = s.connect("a")
     base = quota(a, b"count=9")
-    for text in (b"", b";", b"count=+5,", b"count==5", b"count=1=x", b"bytes=1k", b"count", b"count=", b"=5", b",count=1", b"count=1\n", None):
+    for text in (b"", b";", b"count=+5,", b"count==5", b"count=1,;bytes=1", b"count=1=x", b"bytes=1k", b"count", b"count=", b"=5", b",count=1", b"count=1\n", None):
         a.set(base + "/zookeeper_limits", text)
     remove(a, base)
 

@@ -31,9 +31,9 @@ use crate::shard::limits::budget::{self, Cost, ENTRY_COST, SORT_COST, WATCH_COST
 /// work.
 const CHILD_BYTES_MIN: usize = 16;
 
-/// The state of a request between two slices.
 const MULTI_HEADER_BYTES: usize = 9;
 
+/// The state of a request between two slices.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     stage: Stage,
