@@ -130,12 +130,11 @@ const REVOCATION_FLAG: &str = "com.sun.net.ssl.checkRevocation";
 pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let is_quorum = setting.key.starts_with(PeerKind::Members.prefix());
     let options = if is_quorum { &mut draft.members_tls } else { &mut draft.clients_tls };
-    let field = match &*setting.key {
-        REVOCATION_FLAG => &mut draft.revocation_flag,
-        key if key.ends_with("crl") => &mut options.crl,
-        _ => &mut options.ocsp,
-    };
-    *field = Some(setting.clone());
+    match &*setting.key {
+        REVOCATION_FLAG => draft.revocation_flag = Some(setting.clone()),
+        key if key.ends_with("crl") => options.crl = Some(setting.clone()),
+        _ => options.ocsp = Some(setting.clone()),
+    }
     Ok(())
 }
 
@@ -163,7 +162,8 @@ pub(super) fn resolve(draft: &mut Draft) -> ConfigResult {
     let (http, flag) = (&mut draft.http, draft.revocation_flag.as_ref());
     let (for_clients, for_members) = (&config.client.secure.tls, &config.quorum.secure.tls);
     config.auth.x509_enabled |= config.client.secure.is_on();
-    let admin_shares_client_tls = http.admin_uses_client_tls && http.admin_enabled != Some(false);
+    let has_admin = http.admin_enabled != Some(false);
+    let admin_shares_client_tls = has_admin && http.admin_uses_client_tls;
     if config.client.secure.is_on() || admin_shares_client_tls {
         check_suites(for_clients, &place)?;
         let verifies =
@@ -171,7 +171,7 @@ pub(super) fn resolve(draft: &mut Draft) -> ConfigResult {
         config.refusals.extend(check_revocation(for_clients, clients, flag.filter(|_| verifies)));
     }
     // By default, the admin port verifies client certificates with the `ssl.quorum.*` settings too.
-    if config.quorum.secure.needs_keys() || http.admin_needs_certificate && !http.admin_uses_client_tls {
+    if config.quorum.secure.needs_keys() || has_admin && http.admin_needs_certificate && !http.admin_uses_client_tls {
         check_suites(for_members, &place)?;
         config.refusals.extend(check_revocation(for_members, members, flag));
     }

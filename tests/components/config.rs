@@ -608,6 +608,7 @@ fn javas_revocation_flag_is_the_default_of_crl() {
         assert_eq!(refusals("false", port), "", "{port}");
     }
     assert_eq!(refusals("true", ""), "", "without TLS nothing is checked");
+    assert_eq!(refusals("true", "admin.enableServer=false\nadmin.needClientAuth=true"), "");
     assert!(refusals("true", "secureClientPort=2281\nsslQuorum=true\nssl.crl=false").contains("sslQuorumCrlFile"));
     assert!(refusals("false", "secureClientPort=2281\nssl.crl=true").contains("ssl.crl=true cannot be honoured"));
     let config = good(&format!("{scrapers}\ncom.sun.net.ssl.checkRevocation=true\nringkeeper.sslCrlFile=/c/r"));
