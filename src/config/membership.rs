@@ -9,7 +9,7 @@ use ringkeeper_zab::{View, Views};
 
 use super::assemble::{Outside, place_of, whole_file};
 use super::draft::{Draft, Setting};
-use super::error::{ConfigError, ConfigErrorKind, Place};
+use super::error::{ConfigError, ConfigErrorKind, NoticeLevel, Place};
 use super::gather::{entries, read, unreadable};
 use super::kept_lists::{self, KeptLists};
 use super::{EnsembleConfig, Role, ensemble, rewrite, value};
@@ -67,16 +67,27 @@ fn take_kept_lists(draft: &mut Draft, outside: &dyn Outside) -> Result<Option<Vi
     // Version 0 is the list of zoo.cfg itself.
     if lists.views.active.version > 0 {
         config.quorum.quorum_listen_on_all_ips |= had_wildcard;
-        // As in a rewritten zoo.cfg, the ports of the server's own line replace those of the settings.
-        config.client.secure.addr.take_if(|_| lists.own.secure_client.is_some());
-        config.client.client_addr.take_if(|_| lists.own.client.is_some());
+        let (own, client) = (&lists.own, &mut config.client);
+        // As in a rewritten zoo.cfg, a port that the server's own line has, or had, replaces that of the settings.
+        let written = draft.members.members.get(&own.id.0);
+        let had_plain = written.is_some_and(|it| it.client.is_some());
+        let lists_tls = own.secure_client.is_some() || written.is_some_and(|it| it.secure_client.is_some());
+        client.secure.addr.take_if(|_| lists_tls);
+        client.client_addr.take_if(|_| own.client.is_some() || had_plain && lists_tls);
+        // The file does not tell whether a list in between has closed the port.
+        let may_have_closed = client.client_addr.is_some() && (lists_tls || had_plain && client.secure.addr.is_some());
         draft.own_line = Some(Setting::new(rewrite::OWN_LINE, lists.own.to_text(), place.clone()));
         draft.members = ensemble::MemberLines::default();
         for (key, value) in lists.views.active.to_text().lines().filter_map(|line| line.split_once('=')) {
             draft.members.take(key, value, config.quorum.multi_address_enabled, &place)?;
         }
+        if may_have_closed {
+            let text = "clientPort opens a plaintext port that this server's line does not have; if a reconfig has \
+                        closed that port, remove clientPort";
+            draft.warn(&place_of(draft, "clientPort"), text);
+        }
     }
-    let next = lists.views.next.filter(|_| config.quorum.reconfig_enabled);
+    let next = lists.views.next.filter(|_| draft.config.quorum.reconfig_enabled);
     Ok(Some(Views { next, ..lists.views }))
 }
 
@@ -157,6 +168,13 @@ fn resolve_ensemble(
             &own.place,
             format!("peerType does not match server.{my_id}, which is {role}; the server line takes precedence"),
         );
+    }
+    // Otherwise a member that listens on all addresses could not be reached at its own.
+    let is_ipv6 = |host: &str| outside.resolve(host).is_some_and(|ip| ip.is_ipv6());
+    if draft.config.client.prefers_ipv4 && own.addresses.iter().any(|at| is_ipv6(&at.host)) {
+        draft.config.client.prefers_ipv4 = false;
+        let text = format!("java.net.preferIPv4Stack has no effect, because server.{my_id} has an IPv6 address");
+        draft.notice(NoticeLevel::Info, &own.place, text);
     }
     // As in Apache, any member's TLS port makes `x509` a known scheme, because the leader checks all ACLs.
     draft.config.auth.x509_enabled |= lines.members.values().any(|member| member.secure_client.is_some());

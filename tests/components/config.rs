@@ -1280,6 +1280,44 @@ fn a_reconfig_may_open_a_tls_port_only_if_every_tls_setting_would_be_honoured() 
 }
 
 #[test]
+fn a_port_that_has_left_the_line_stays_closed_with_a_read_only_zoo_cfg() {
+    use ringkeeper_config::kept_lists::KeptLists;
+    use ringkeeper_zab::{Lists, Member, View};
+    // The ends of the line in zoo.cfg and in the kept list, the open ports, and whether there is a warning.
+    for (written, kept, expected, warns) in [
+        (";2181", ";;2281", [None, Some(2281)], false),
+        (";2181;2281", ";2181", [Some(2181), None], false),
+        ("", "", [Some(2181), Some(2281)], false),
+        ("", ";;2281", [Some(2181), Some(2281)], true),
+        (";2181", "", [Some(2181), Some(2281)], true),
+    ] {
+        let others = "server.2=b:1:2\nserver.3=c:1:2\n";
+        let text = format!(
+            "dataDir=/d\ninitLimit=10\nsyncLimit=5\nclientPort=2181\nsecureClientPort=2281\n{KEY_STORE}\
+             server.1=a:1:2{written}\n{others}"
+        );
+        let own = format!("server.1=a:1:2{kept}");
+        let views = View::parse(&format!("{own}\n{others}version=7")).unwrap().into();
+        let lists = KeptLists { lists: Lists { views, own: Member::parse(&own).unwrap() }, had_wildcard: false };
+        let world = World::default().with("/c/zoo.cfg", &text).with("/d/myid", "1");
+        let config = world.with("/d/ringkeeper/members", &lists.to_text(text.as_bytes())).load().unwrap();
+        let found = [config.client.client_addr, config.client.secure.addr].map(|at| at.map(|at| at.port()));
+        let has_warning = warnings(&config).iter().any(|it| it.contains("remove clientPort"));
+        assert_eq!((found, has_warning), (expected, warns), "{written} to {kept}");
+    }
+}
+
+#[test]
+fn a_member_with_an_ipv6_address_does_not_prefer_ipv4() {
+    for (host, expected) in [("[fd00::1]", false), ("10.0.0.1", true)] {
+        let text = format!("dataDir=/d\ninitLimit=10\nsyncLimit=5\nserver.1={host}:1:2\nserver.2=[fd00::2]:1:2\n");
+        let world = World::default().with("/c/zoo.cfg", &text).with("/d/myid", "1");
+        let config = world.variable_is("JVMFLAGS", "-Djava.net.preferIPv4Stack=true").load().unwrap();
+        assert_eq!(config.client.prefers_ipv4, expected, "{host}");
+    }
+}
+
+#[test]
 fn every_source_of_flags_can_prefer_ipv4() {
     const FLAG: &str = "-Djava.net.preferIPv4Stack=true";
     let world = || World::default().with("/c/zoo.cfg", BASE);
