@@ -33,6 +33,8 @@ pub(super) struct PeerOptions {
     opened: Instant,
     pub client: Options,
     pub admin: Options,
+    /// A port needs TLS, and the stores for calling it cannot be opened.
+    pub lacks_stores: bool,
 }
 
 /// The rows of all members that have answered.
@@ -63,20 +65,25 @@ impl Console {
     pub(super) async fn peer_options(&self) -> Result<Arc<PeerOptions>, Failure> {
         let (config, has_plain_port) = (self.control.config.clone(), self.control.has_plain_port().await?);
         let open = aside(move || {
-            // If the stores are unusable for outgoing connections, try plaintext. The error then shows that TLS is
-            // required.
-            let options = |settings: Option<&tls::Settings>| {
-                let open = |it| tls::Context::open_for_calling(it, &|path| std::fs::read(path)).ok()?.into_client();
-                let tls = settings.and_then(open);
+            let open = |it: &tls::Settings| tls::Client::for_own_port(it, &|path| std::fs::read(path)).ok();
+            // The client ports are only sent `srvr`, which has no secret, so the CAs of their callers may stand in.
+            let mut clients = config.client.secure.tls.clone();
+            if clients.trust_store.location.is_none() {
+                clients.trust_store = clients.server_trust_store.clone();
+            }
+            let client = (!has_plain_port).then(|| open(&clients)).flatten();
+            let port = config.http.admin.as_ref();
+            let needs_tls = port.is_some_and(|it| !it.speaks_plain);
+            // A port with both protocols is called in plaintext if the stores cannot verify the other members.
+            let admin = port.and_then(|it| it.tls.as_ref());
+            let admin = admin.filter(|it| needs_tls || it.trust_store.location.is_some()).and_then(open);
+            let lacks_stores = !has_plain_port && client.is_none() || needs_tls && admin.is_none();
+            let options = |tls| {
                 Options::new("localhost")
                     .map(|plain| Options { tls, connect_timeout: STATUS_TIMEOUT, ..plain })
                     .map_err(bad_request)
             };
-            Ok(PeerOptions {
-                opened: Instant::now(),
-                client: options((!has_plain_port).then_some(&config.client.secure.tls))?,
-                admin: options(config.http.admin.as_ref().and_then(|admin| admin.tls.as_ref()))?,
-            })
+            Ok(PeerOptions { opened: Instant::now(), client: options(client)?, admin: options(admin)?, lacks_stores })
         });
         self.state.peer_options.get_or_revalidate((), |it| it.opened.elapsed() < STORES_MAX_AGE, open).await
     }

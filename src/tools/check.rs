@@ -127,9 +127,13 @@ impl Findings {
                 Err(error) => self.errors.push(error),
             }
         }
-        // The server does not need this store, but commands and the console call its client port with it.
-        if secure.is_on() && secure.tls.client_key_store.location.is_some() && self.errors.len() == error_count {
-            self.warnings.extend(crate::health::client_with_server_stores(&secure.tls).err());
+        // The server does not need the stores for calling, but commands and the console call its ports with them.
+        let is_called = secure.tls.client_key_store.location.is_some() || config.client.client_addr.is_none();
+        let admin = config.http.admin.iter().filter(|it| !it.speaks_plain && config.ensemble.is_some());
+        let called =
+            (secure.is_on() && is_called).then_some(&secure.tls).into_iter().chain(admin.flat_map(|it| &it.tls));
+        for tls in called.filter(|_| self.errors.len() == error_count) {
+            self.warnings.extend(crate::health::client_with_server_stores(tls).err());
         }
         // With TLS, also report how its implementation differs from Java's.
         self.facts.extend((secure.is_on() || config.members_tls().is_some()).then(unlike_java));

@@ -82,9 +82,11 @@ fn no_quorum_reason(config: &Config) -> Option<String> {
     Some(format!("server {id} has no leader: {}", reasons.join("; ").replace(char::is_control, "?")))
 }
 
-/// A TLS client that uses the server's own stores to reach a local port.
+/// A TLS client that uses the server's own stores to reach a local port. The certificate need not name the
+/// loopback address, and its revocation is not checked.
 pub(crate) fn client_with_server_stores(settings: &Settings) -> Result<Client, String> {
-    Client::for_own_port(settings, &|path| std::fs::read(path))
+    let settings = Settings { dialled_are_named: false, revoked: None, ..settings.clone() };
+    Client::for_own_port(&settings, &|path| std::fs::read(path))
 }
 
 fn get(port: &HttpPort, target: &str) -> Result<Value, String> {

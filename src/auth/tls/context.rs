@@ -14,6 +14,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{Error, InconsistentKeys, SupportedProtocolVersion};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
+use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::client::Client;
 use super::der::{self, OCTETS, SEQUENCE};
@@ -32,7 +33,7 @@ pub struct Context {
     pub(super) incoming_config: Arc<ServerConfig>,
     /// The configuration for clients that prefer a faster group than P-384 (see `groups.rs`).
     pub(super) incoming_without_p384: Arc<ServerConfig>,
-    /// For outgoing connections. Only a context that was opened for calling has it, and `calling`.
+    /// For outgoing connections. Only the context for members has it, and `calling`.
     pub(super) client: Option<Client>,
     /// `Some` turns on host name verification for incoming connections. It holds the name of the responsible setting,
     /// for error messages.
@@ -57,16 +58,11 @@ pub(super) struct Role {
 
 impl Role {
     fn open(settings: &Settings, side: Side, provider: &CryptoProvider, read: Read<'_>) -> Result<Role, String> {
-        let prefix = settings.others.prefix();
         let (path, identity) = identity(settings, side, read)?;
         let describe_error = |error: String| format!("the key in {} cannot be used: {error}", path.display());
         let certificate = identity.chain.first().and_then(|first| Facts::of(first));
         let certificate = certificate.ok_or_else(|| describe_error("no certificate belongs to it".to_owned()))?;
-        let stores = OwnStores {
-            trust: format!("{prefix}{}", settings.trust_store_of(side).1),
-            key: format!("{prefix}{}", settings.key_store_of(side).1),
-            is_for_other_side: purposes::lacks_extended_usage(side, &identity.chain[0]),
-        };
+        let stores = own_stores(settings, side, &identity.chain);
         let key = Arc::new(certified_key(identity, provider).map_err(describe_error)?);
         // A caller must verify the server's certificate, even with `clientAuth=none`.
         let trust = if side == Side::Client || settings.client_auth != ClientAuth::None {
@@ -81,6 +77,15 @@ impl Role {
 
     fn trusted(&self) -> &[CertificateDer<'static>] {
         self.trust.as_ref().map_or(&[], |trust| &trust.trusted)
+    }
+}
+
+fn own_stores(settings: &Settings, side: Side, chain: &[CertificateDer<'_>]) -> OwnStores {
+    let prefix = settings.others.prefix();
+    OwnStores {
+        trust: format!("{prefix}{}", settings.trust_store_of(side).1),
+        key: format!("{prefix}{}", settings.key_store_of(side).1),
+        is_for_other_side: chain.first().is_some_and(|it| purposes::lacks_extended_usage(side, it)),
     }
 }
 
@@ -162,24 +167,6 @@ fn server_config(
     Ok(config)
 }
 
-/// Fails if no enabled protocol has a cipher suite.
-fn client_config(
-    key: &Arc<CertifiedKey>,
-    trust: Arc<Trust>,
-    provider: &Arc<CryptoProvider>,
-    versions: Versions<'_>,
-) -> Result<ClientConfig, Error> {
-    let mut provider = CryptoProvider::clone(provider);
-    // A TLS 1.2 server presents a P-521 certificate only if the client lists this curve.
-    provider.kx_groups.push(&curves::Secp521r1);
-    let builder = ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(versions)?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(trust);
-    let mut config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone())));
-    // Members are few and connect seldom, so they show their certificates each time.
-    config.resumption = Resumption::disabled();
-    Ok(config)
-}
-
 /// Reads a file. The caller supplies this function, because this crate does no I/O.
 type Read<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
 
@@ -189,9 +176,9 @@ impl Context {
         Context::open_sides(settings, settings.others == PeerKind::Members, read)
     }
 
-    /// Like [`Context::open`], but every kind of port also gets the stores for calling such a port.
-    pub fn open_for_calling(settings: &Settings, read: Read<'_>) -> Result<Context, String> {
-        Context::open_sides(settings, true, read)
+    /// Whether the port and a caller that has only the port's stores for calling would accept each other.
+    pub fn accepts_own_stores(settings: &Settings, read: Read<'_>) -> bool {
+        Context::open_sides(settings, true, read).is_ok_and(|it| it.rejects_itself(&[]).is_none())
     }
 
     fn open_sides(settings: &Settings, calls: bool, read: Read<'_>) -> Result<Context, String> {
@@ -210,11 +197,7 @@ impl Context {
         };
         let client = |role: &Role| {
             let trust = role.trust.clone().expect("a caller verifies");
-            Ok(Client {
-                config: Arc::new(client_config(&role.key, trust, &provider, &versions)?),
-                hostname_setting: settings.dialled_are_named.then_some("ssl.quorum.hostnameVerification"),
-                stores: role.stores.clone(),
-            })
+            Client::of(settings, Some(&role.key), trust, role.stores.clone(), &provider)
         };
         let client = calling.as_ref().map(client).transpose().map_err(no_suite)?;
         let incoming = |provider| server_config(serving.key.clone(), serving.trust.clone(), provider, &versions);
@@ -279,11 +262,6 @@ impl Context {
         &self.weaknesses
     }
 
-    /// A client with this server's own key and trust, for the ports of other members. `None` unless opened for calling.
-    pub fn into_client(self) -> Option<Client> {
-        self.client
-    }
-
     /// The rustls server configuration, for ports that another library serves, such as HTTPS.
     pub fn for_callers(&self) -> Arc<ServerConfig> {
         self.incoming_config.clone()
@@ -302,17 +280,63 @@ impl Context {
 }
 
 impl Client {
-    /// A client for this server's own port. It also trusts the served certificate itself, because the trust store may
-    /// be missing or have only the CA of clients. The certificate need not name the loopback address.
+    /// A client for a port with these settings, on this server or on another member.
+    ///
+    /// It also trusts the served certificate itself, because the trust store may be missing or have only the CA of
+    /// callers. The revocation lists may be only for callers too, so they count if the served certificate's CA has one.
     pub fn for_own_port(settings: &Settings, read: Read<'_>) -> Result<Client, String> {
+        let provider = Arc::new(provider(settings));
         let mut accepted = identity(settings, Side::Server, read)?.1.chain;
         accepted.truncate(1);
+        let mut lists = Vec::new();
         if settings.trust_store_of(Side::Client).0.location.is_some() {
+            lists = revoked(settings, read)?;
+            if !lists.iter().any(|list| accepted.iter().any(|served| have_same_issuer(list, served))) {
+                lists.clear();
+            }
             accepted.extend(trusted(settings, Side::Client, read)?);
         }
-        let key = (settings.client_auth != ClientAuth::None).then(|| identity(settings, Side::Client, read));
-        let key = key.transpose()?.map(|(_, identity)| Store { identity: Some(identity), trusted: Vec::new() });
-        Client::new(Store { identity: None, trusted: accepted }, key, None)
+        let key = identity(settings, Side::Client, read).and_then(|(path, identity)| {
+            certified_key(identity, &provider)
+                .map_err(|error| format!("the key in {} cannot be used: {error}", path.display()))
+        });
+        let key = if settings.client_auth == ClientAuth::None { key.ok() } else { Some(key?) }.map(Arc::new);
+        let stores = Arc::new(own_stores(settings, Side::Client, key.as_ref().map_or(&[], |it| &it.cert)));
+        let trust = Trust::new(accepted, lists, settings.client_auth, &provider)
+            .map_err(|error| format!("{}: {error}", stores.trust))?;
+        Client::of(settings, key.as_ref(), Arc::new(trust), stores, &provider).map_err(|error| error.to_string())
+    }
+
+    /// Fails if no enabled protocol has a cipher suite.
+    fn of(
+        settings: &Settings,
+        key: Option<&Arc<CertifiedKey>>,
+        trust: Arc<Trust>,
+        stores: Arc<OwnStores>,
+        provider: &CryptoProvider,
+    ) -> Result<Client, Error> {
+        let mut provider = provider.clone();
+        // A TLS 1.2 server presents a P-521 certificate only if the client lists this curve.
+        provider.kx_groups.push(&curves::Secp521r1);
+        let versions: Vec<_> = settings.protocols.iter().map(|protocol| protocol.version()).collect();
+        let builder = ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&versions)?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(trust);
+        let mut config = match key {
+            Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone()))),
+            None => builder.with_no_client_auth(),
+        };
+        // Members are few and connect seldom, so they show their certificates each time.
+        config.resumption = Resumption::disabled();
+        let hostname_setting = settings.dialled_are_named.then_some("ssl.quorum.hostnameVerification");
+        Ok(Client { config: Arc::new(config), hostname_setting, stores })
+    }
+}
+
+/// Also true if either cannot be parsed, so that the verification decides.
+fn have_same_issuer(list: &[u8], certificate: &[u8]) -> bool {
+    match (CertificateRevocationList::from_der(list), X509Certificate::from_der(certificate)) {
+        (Ok((_, list)), Ok((_, certificate))) => list.issuer().as_raw() == certificate.issuer().as_raw(),
+        _ => true,
     }
 }
 

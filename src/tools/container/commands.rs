@@ -28,10 +28,8 @@ pub fn connection() -> Vec<(&'static str, String)> {
 /// A client with the port's own stores. `None` if the port would reject it, as with a certificate that lacks clientAuth.
 fn accepted_client(settings: &Settings) -> Option<Client> {
     let settings = Settings { dialled_are_named: false, ..settings.clone() };
-    Context::open_for_calling(&settings, &|path| std::fs::read(path))
-        .ok()
-        .filter(|it| it.rejects_itself(&[]).is_none())?
-        .into_client()
+    let read = |path: &Path| std::fs::read(path);
+    Client::for_own_port(&settings, &read).ok().filter(|_| Context::accepts_own_stores(&settings, &read))
 }
 
 /// Each port is used with TLS if it has TLS, and if the server's own stores allow that.

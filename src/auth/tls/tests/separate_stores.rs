@@ -57,7 +57,7 @@ fn opened(settings: &Settings) -> Context {
 }
 
 fn client_of(settings: &Settings) -> Client {
-    Context::open_for_calling(settings, &issued).unwrap_or_else(|error| panic!("{error}")).into_client().unwrap()
+    opened(settings).client.unwrap_or_else(|| Client::for_own_port(settings, &issued).unwrap())
 }
 
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
