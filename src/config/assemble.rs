@@ -116,7 +116,10 @@ fn judge_faults(draft: &mut Draft, faults: Vec<Fault<'_>>) -> Vec<ConfigError> {
         match (disabled_feature_of(key, draft), &fault.place) {
             (Some(feature), Some(place)) => {
                 // A reconfig must not open a TLS port that ignores this setting.
-                draft.config.client.secure.stands_by &= feature != CLIENT_TLS;
+                let secure = &mut draft.config.client.secure;
+                if secure.stands_by && feature == CLIENT_TLS {
+                    secure.obstacle.get_or_insert_with(|| fault.problem.clone());
+                }
                 draft.warn(place, format!("{}; it is not used without {feature}", fault.problem))
             }
             _ if is_parse_error => {
@@ -178,6 +181,8 @@ fn resolve_dependent_settings(draft: &mut Draft, outside: &dyn Outside) -> Vec<C
     errors.extend(parsers::read_session_secret(draft, outside).err());
     errors.extend(login::resolve(draft, outside).err());
     errors.extend(parsers::resolve_enforced_schemes(draft).err());
+    // The leader checks all ACLs, also those of clients on a TLS port that a reconfig adds later.
+    draft.config.auth.x509_enabled |= draft.config.client.secure.stands_by;
     warn_of_unsafe(draft);
     report_capped_segments(draft);
     login::resolve_quorum_sasl_hosts(draft);

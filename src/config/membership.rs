@@ -266,8 +266,8 @@ fn adopt_own_client_ports(
         let problem =
             format!("server.{} has the TLS port {}, but ssl.keyStore.location is not set", own.id, listed.port);
         let remedy = "set it, or take the port out of the line";
-        // A list with a version comes from a reconfig, which must not keep a member from starting.
-        if version > 0 {
+        // A reconfig may have listed a port that this server was never meant to have. It starts if it has another.
+        if version > 0 && client.client_addr.is_some() {
             draft.warn(&own.place, format!("{problem}, so that port stays closed; {remedy} [RK3209]"));
             return Ok(());
         }

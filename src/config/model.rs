@@ -84,8 +84,10 @@ pub struct ClientConfig {
 pub struct SecureConfig {
     /// The port for TLS alone. `None`: there is none.
     pub addr: Option<SocketAddr>,
-    /// No port has TLS, but a reconfig may add one, and the settings would allow that.
+    /// No port has TLS, but there is a key store for one that a reconfig may add.
     pub stands_by: bool,
+    /// Why a reconfig could not open a TLS port. With that port, this fault would stop the start.
+    pub obstacle: Option<String>,
     /// The plain port takes TLS too (TL-06).
     pub unified: bool,
     pub tls: tls::Settings,

@@ -188,11 +188,10 @@ pub(super) fn resolve(draft: &mut Draft) -> ConfigResult {
         config.refusals.extend(check_revocation(scrapers, &TlsOptions::default(), flag));
     }
     // A `reconfig` must not open a TLS port with settings that would have stopped the start.
-    if config.client.secure.stands_by {
-        config.auth.x509_enabled = true;
+    if config.client.secure.stands_by && config.client.secure.obstacle.is_none() {
         let flag = flag.filter(|_| for_clients.client_auth != ClientAuth::None);
-        config.client.secure.stands_by =
-            check_suites(for_clients, &place).is_ok() && check_revocation(for_clients, clients, flag).is_empty();
+        let fault = check_suites(for_clients, &place).err().or(check_revocation(for_clients, clients, flag).pop());
+        config.client.secure.obstacle = fault.map(|it| it.to_string());
     }
     Ok(())
 }

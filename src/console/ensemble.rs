@@ -141,7 +141,7 @@ async fn ask(console: &Console) -> Result<Ensemble, Failure> {
     let story = console.state.timeline.story(&newest.replica, &view, &pulses);
     pulses.insert(me, own);
     // The cause names files, which not every user of the console may see.
-    let without_stores = peer_options.lacks_stores.then(|| findings::Finding {
+    let without_stores = peer_options.lacks_stores.then(|| Finding {
         level: findings::Level::Warning,
         servers: vec![me.to_string()],
         what: "its console cannot open the TLS stores for calling, so members may look silent".to_owned(),
@@ -149,7 +149,7 @@ async fn ask(console: &Console) -> Result<Ensemble, Failure> {
     });
     let (mut members, mut findings) =
         aside(move || poll_members(me, view, &pulses, &consoles, port, &peer_options.client)).await;
-    findings.extend(without_stores.map(|it| (findings::Subject::CertificateTrust, it)));
+    findings.extend(without_stores.map(|it| (Subject::CertificateTrust, it)));
     for row in members.iter_mut().filter(|it| it.is_down) {
         row.down_since = story.down.iter().find(|(id, _)| id.to_string() == row.id).map(|(_, since)| *since);
     }

@@ -135,6 +135,10 @@ impl Findings {
         for tls in called.filter(|_| self.errors.len() == error_count) {
             self.warnings.extend(crate::health::client_with_server_stores(tls).err());
         }
+        if secure.stands_by {
+            let why = secure.obstacle.clone().or_else(|| Context::open(&secure.tls, &|path| std::fs::read(path)).err());
+            self.facts.extend(why.map(|why| format!("a reconfig could not open a TLS port here: {why} [RK3209]")));
+        }
         // With TLS, also report how its implementation differs from Java's.
         self.facts.extend((secure.is_on() || config.members_tls().is_some()).then(unlike_java));
         self.facts.extend(config.auth.login.as_ref().map(|login| login.line()));

@@ -1267,16 +1267,31 @@ fn a_tls_port_without_a_key_store_stops_the_start_unless_a_reconfig_has_listed_i
     assert!(member_with_ports(";2181;2281", "", None).unwrap_err().to_string().contains(problem));
     let config = member_with_ports(";2181;2281", "", Some(7)).unwrap();
     assert!(!config.client.secure.is_on() && warnings(&config)[0].contains(problem));
+    assert!(member_with_ports(";;2281", "", Some(7)).unwrap_err().to_string().contains(problem), "its only port");
 }
 
 #[test]
 fn a_reconfig_may_open_a_tls_port_only_if_every_tls_setting_would_be_honoured() {
-    let stands_by = |settings: &str| member_with_ports(";2181", settings, None).unwrap().client.secure.stands_by;
-    assert!(stands_by(&format!("{KEY_STORE}reconfigEnabled=true")));
-    assert!(!stands_by(KEY_STORE) && !stands_by("reconfigEnabled=true"));
-    for fault in ["ssl.ocsp=true", "ssl.crl=true", "ssl.clientAuth=maybe", "ssl.context.supplier.class=Mine"] {
-        assert!(!stands_by(&format!("{KEY_STORE}reconfigEnabled=true\n{fault}")), "{fault}");
+    let secure = |settings: &str| member_with_ports(";2181", settings, None).unwrap().client.secure;
+    let ready = format!("{KEY_STORE}reconfigEnabled=true\n");
+    assert!(secure(&ready).stands_by && secure(&ready).obstacle.is_none());
+    assert!(!secure(KEY_STORE).stands_by && !secure("reconfigEnabled=true").stands_by);
+    for fault in [
+        "ssl.ocsp=true",
+        "ssl.crl=true",
+        "com.sun.net.ssl.checkRevocation=true",
+        "ssl.clientAuth=maybe",
+        "ssl.context.supplier.class=Mine",
+    ] {
+        let settings = format!("{ready}{fault}");
+        assert!(secure(&settings).obstacle.is_some_and(|it| it.contains(fault)), "{fault}");
+        assert!(member_with_ports(";2181;2281", &settings, Some(7)).is_err(), "{fault}");
     }
+    assert!(member_with_ports(";2181", &ready, None).unwrap().auth.x509_enabled);
+    assert!(
+        member_with_ports(";2181", &format!("{ready}enforce.auth.enabled=true\nenforce.auth.schemes=x509"), None)
+            .is_err()
+    );
 }
 
 #[test]

@@ -82,6 +82,7 @@ def test_reconfig_opens_moves_keeps_and_closes_a_tls_port(ensemble):
     wait_for("the missing key store is logged", lambda: "RK3209" in keyless.words, 30)
     keyless.restart()
     assert "RK3209" in keyless.words and not listens(unopened)
+    wait_for("the closed port is reported", lambda: "not in force" in keyless.word("srvr"), 30)
 
     moved.stop()
     moved.launch()
@@ -93,6 +94,32 @@ def test_reconfig_opens_moves_keeps_and_closes_a_tls_port(ensemble):
 
     give_ports(static, moved, plain)
     wait_for("the TLS port is closed", lambda: serves_plain(plain) and not listens(tls), 30)
+
+
+def test_tls_faults_are_reported_once_the_line_has_a_tls_port(ensemble, tmp_path):
+    three = ensemble(3, server=Reconfigured, start=False, settings=RECONFIG)
+    flagged, trustless, spare = three.members
+    key_store = tmp_path / "spare.pem"
+    key_store.write_bytes((CERTIFICATES / "server.pem").read_bytes())
+    flagged.settings = STORES + "com.sun.net.ssl.checkRevocation=true\n"
+    trustless.settings, spare.settings = STORES.splitlines(True)[0], STORES.replace(f"{CERTIFICATES}/server.pem", str(key_store))
+    three.__enter__()
+    key_store.unlink()
+
+    for member, cause in (flagged, "ringkeeper.sslCrlFile"), (trustless, "ssl.trustStore.location is not set"):
+        def warnings(member=member, cause=cause):
+            return sum("RK3209" in line and cause in line for line in member.words.splitlines())
+
+        assert warnings() == 1 and "would not start" not in member.word("srvr")
+        give_ports(spare, member, member.client_port, *servers.unused_ports(1))
+        wait_for("the reconfig logs the cause", lambda: warnings() == 2, 30)
+        wait_for("the next start is known to fail", lambda member=member: "would not start" in member.word("srvr"), 30)
+        assert "secureClientPort=-1\n" in member.word("conf")
+
+    assert "problem" not in spare.word("srvr") and "certificate" not in spare.word("mntr") and "RK120" not in spare.words
+    give_ports(spare, spare, spare.client_port, *servers.unused_ports(1))
+    wait_for("the missing file matters now", lambda: "Certificate problem" in spare.word("srvr"), 30)
+    assert "certificate_expires_in_s" in spare.word("mntr") and "RK1202" in spare.words
 
 
 def test_the_first_tls_port_is_refused_beside_apache(ensemble):

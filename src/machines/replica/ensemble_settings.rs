@@ -72,6 +72,8 @@ pub struct ReconfigSettings {
     pub own: Member,
     /// The client ports that result from that line and zoo.cfg.
     pub client_ports: ClientPorts,
+    /// Otherwise the TLS port among them stays closed.
+    pub can_serve_tls: bool,
     /// A pending list that arrived with NEWLEADER and is in no transaction (`zoo.cfg.dynamic.next`).
     pub offered: Option<Arc<View>>,
 }

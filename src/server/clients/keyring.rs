@@ -20,8 +20,10 @@ pub(crate) struct Keyring {
     context: Mutex<Arc<Context>>,
     /// The files' metadata, taken just before they were first read.
     known_stamps: Vec<FileStamp>,
-    /// The files cannot be loaded, so the context is older than they are.
-    is_stale: AtomicBool,
+    /// Why the files cannot be loaded. The context is then older than they are.
+    load_error: Mutex<Option<String>>,
+    /// A port needs these keys. Otherwise they wait for a reconfig, and nothing is reported about them.
+    is_in_use: AtomicBool,
     /// Whether the test handshakes with other members (`peers/trial.rs`) must be repeated, because the certificates
     /// have changed or a handshake has failed.
     needs_test_handshake: AtomicBool,
@@ -33,9 +35,46 @@ type FileStamp = Option<(u64, u64, i64, i64)>;
 impl Keyring {
     /// Opens the stores. Errors: which setting or file is wrong, and what to do.
     pub(crate) fn open(settings: &Settings) -> Result<Keyring, String> {
-        let known_stamps = stamps(&Context::files(settings));
-        let context = Mutex::new(Arc::new(open(settings)?));
-        Ok(Keyring { context, known_stamps, is_stale: false.into(), needs_test_handshake: true.into() })
+        Keyring::open_spare(settings).inspect(|keyring| keyring.set_in_use(true))
+    }
+
+    /// Like [`Keyring::open`], for a port that is not open yet.
+    pub(crate) fn open_spare(settings: &Settings) -> Result<Keyring, String> {
+        Ok(Keyring {
+            known_stamps: stamps(&Context::files(settings)),
+            context: Mutex::new(open(settings)?),
+            load_error: Mutex::default(),
+            is_in_use: false.into(),
+            needs_test_handshake: true.into(),
+        })
+    }
+
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.is_in_use.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_in_use(&self, is_in_use: bool) {
+        if self.is_in_use.swap(is_in_use, Ordering::Relaxed) != is_in_use {
+            self.log();
+        }
+    }
+
+    /// Logs the certificate that peers will see, or why the files cannot be loaded.
+    fn log(&self) {
+        if !self.is_in_use() {
+            return;
+        }
+        if let Some(why) = &*self.load_error.lock().expect("no holder panics") {
+            return tracing::error!(code = "RK1202", "the new certificates cannot be used, the old ones stay: {why}");
+        }
+        let context = self.context();
+        for (is_healthy, line) in context.lines(clock::now().wall.0 / 1000) {
+            match is_healthy {
+                true => tracing::info!("{line}"),
+                false => tracing::warn!(code = "RK1203", "{line}"),
+            }
+        }
+        context.weaknesses().iter().for_each(|line| tracing::warn!(code = "RK1203", "{line}"));
     }
 
     /// The TLS context for a handshake that begins now.
@@ -49,7 +88,7 @@ impl Keyring {
     }
 
     pub(crate) fn is_stale(&self) -> bool {
-        self.is_stale.load(Ordering::Relaxed)
+        self.load_error.lock().expect("no holder panics").is_some()
     }
 
     pub(crate) fn request_test_handshake(&self) {
@@ -81,15 +120,10 @@ impl Keyring {
                     known_stamps = current_stamps;
                     continue;
                 }
-                let opened = open(&settings);
-                keyring.is_stale.store(opened.is_err(), Ordering::Relaxed);
-                match opened {
-                    Ok(context) => *keyring.context.lock().expect("no holder panics") = Arc::new(context),
-                    Err(why) => tracing::error!(
-                        code = "RK1202",
-                        "the new certificates cannot be used, the old ones stay: {why}"
-                    ),
-                }
+                let loaded =
+                    open(&settings).map(|context| *keyring.context.lock().expect("no holder panics") = context);
+                *keyring.load_error.lock().expect("no holder panics") = loaded.err();
+                keyring.log();
                 keyring.request_test_handshake();
             }
         })?;
@@ -97,17 +131,8 @@ impl Keyring {
     }
 }
 
-/// Opens the stores, and logs the certificate that clients will see.
-fn open(settings: &Settings) -> Result<Context, String> {
-    let context = Context::open(settings, &|path: &Path| fs::read(path))?;
-    for (is_healthy, line) in context.lines(clock::now().wall.0 / 1000) {
-        match is_healthy {
-            true => tracing::info!("{line}"),
-            false => tracing::warn!(code = "RK1203", "{line}"),
-        }
-    }
-    context.weaknesses().iter().for_each(|line| tracing::warn!(code = "RK1203", "{line}"));
-    Ok(context)
+fn open(settings: &Settings) -> Result<Arc<Context>, String> {
+    Context::open(settings, &|path: &Path| fs::read(path)).map(Arc::new)
 }
 
 fn stamps(files: &[PathBuf]) -> Vec<FileStamp> {

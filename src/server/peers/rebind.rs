@@ -23,6 +23,7 @@ use super::resolve::Lookup;
 use super::unauthenticated::MembershipKeys;
 use super::{Listener, Peers, TokenOwner};
 use crate::clients::accept::TlsMode;
+use crate::clients::keyring::Keyring;
 use crate::disk::dynamic_config::ZooCfg;
 use crate::disk::epochs::Persist;
 use crate::executor::engine::Poller;
@@ -58,12 +59,12 @@ pub(crate) struct RebindSetup {
 }
 
 /// How the ports for clients are opened.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct ClientOptions {
     pub backlog: i32,
     pub keepalive: KeepAlive,
-    /// The shards have the keys for TLS.
-    pub has_keys: bool,
+    /// The shards' keys for TLS, or why they have none.
+    pub keyring: Result<Arc<Keyring>, String>,
 }
 
 /// Tells the acceptor of clients to replace its listener for a protocol. `None` only closes the old listener.
@@ -118,7 +119,7 @@ impl Rebinder {
         // A client port can move only by a reconfiguration, or if it is bound to a host name.
         let may_move = zoo_cfg.is_some() || own.client.iter().chain(&own.secure_client).any(has_host_name);
         let [mut plain, mut tls] = clients.map(|(bound, tls_mode)| {
-            let acceptor = client_listeners.clone();
+            let (acceptor, options) = (client_listeners.clone(), options.clone());
             ClientPort { bound, is_moving: false, tls_mode, stack, options, lookup, acceptor }
         });
         let (mut wanted, mut line) = (client_ports, own.clone());
@@ -129,6 +130,15 @@ impl Rebinder {
             }
             plain.is_moving |= wanted.plain != before.plain;
             tls.is_moving |= wanted.tls != before.tls;
+            match (&options.keyring, &wanted.tls) {
+                (Ok(keyring), at) => keyring.set_in_use(at.is_some() || plain.tls_mode == TlsMode::Either),
+                (Err(why), Some(at)) if std::mem::take(&mut tls.is_moving) => tracing::error!(
+                    code = "RK3209",
+                    "the TLS port {} of this server's line stays closed until a restart, which needs this corrected: {why}",
+                    at.port
+                ),
+                (Err(_), _) => {}
+            }
             // Try both, because each port may be waiting for the other's old address.
             plain.update_listener(wanted.plain.as_ref()).and(tls.update_listener(wanted.tls.as_ref()))
         };
@@ -248,12 +258,6 @@ impl ClientPort {
     fn update_listener(&mut self, wanted: Option<&PeerAddress>) -> io::Result<()> {
         match wanted {
             None => self.close(),
-            Some(at) if self.is_moving && self.tls_mode == TlsMode::Tls && !self.options.has_keys => tracing::error!(
-                code = "RK3209",
-                "the TLS port {} of this server's line stays closed, because the server has started without a usable \
-                 ssl.keyStore.location or with a faulty ssl setting; correct that, and restart the server",
-                at.port
-            ),
             Some(at) if self.is_moving => self.listen(&(self.lookup)(&at.host)?, at.port)?,
             Some(at) if has_host_name(at) && self.bound.is_some_and(|bound| bound.port() == at.port) => {
                 self.listen(&(self.lookup)(&at.host).unwrap_or_default(), at.port)?;

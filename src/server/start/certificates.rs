@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use ringkeeper_auth::tls::PeerKind;
 use ringkeeper_http::Machines;
 use ringkeeper_state::mail::{HostFacts, SurveyKind};
+use ringkeeper_sys::clock;
 use ringkeeper_zab::{Member, View};
 
 use crate::clients::keyring::Keyring;
@@ -48,9 +50,10 @@ impl Certificates {
         self.http_keyrings.lock().expect("no holder panics").push(keyring);
     }
 
-    /// Adds the current problems and the certificate that expires first to the `facts` for status reports.
+    /// Adds the current problems and the certificates' expiry to the `facts` for status reports.
     pub(super) fn add_to(&self, mut facts: HostFacts) -> HostFacts {
-        let all = [&self.keyrings[..], &self.http_keyrings.lock().expect("no holder panics")].concat();
+        let in_use = Vec::from_iter(self.keyrings.iter().filter(|it| it.is_in_use()).cloned());
+        let all = [&in_use[..], &self.http_keyrings.lock().expect("no holder panics")].concat();
         if all.is_empty() {
             return facts;
         }
@@ -66,7 +69,12 @@ impl Certificates {
         let round = self.last_round.lock().expect("no holder panics").clone();
         (facts.certificate_problems, facts.unnamed_members) = (stale.chain(round.rejections).collect(), round.unnamed);
         facts.gauges.push(("certificate_problems", facts.certificate_problems.len() as i64));
-        let first = self.keyrings.iter().map(|it| it.context().first_expiry()).min();
+        facts.gauges.extend(in_use.iter().map(|keyring| {
+            let is_quorum = keyring.context().served.others == PeerKind::Members;
+            let name = if is_quorum { "quorum_certificate_expires_in_s" } else { "certificate_expires_in_s" };
+            (name, keyring.expires() - clock::now().wall.0 / 1000)
+        }));
+        let first = in_use.iter().map(|it| it.context().first_expiry()).min();
         HostFacts { first_expiring_certificate: first.map(|(_, certificate)| certificate), ..facts }
     }
 

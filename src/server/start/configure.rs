@@ -69,21 +69,25 @@ pub fn run_server(config: &Config, plan: &ThreadPlan, source: Source) -> Result<
 fn boot_and_serve(
     config: &Config,
     placement: &Placement,
-    reloader: Reloader,
+    mut reloader: Reloader,
     directory_state: &DirectoryState,
     audit_log: Option<&Arc<AuditLog>>,
 ) -> Result<(), ServeError> {
     let (shard_count, placer) = (placement.shard_count() as u16, reloader.placer.clone());
-    let secure = &config.client.secure;
-    let clients_keys = secure.is_on().then(|| open_keyring(&secure.tls)).transpose()?;
-    let clients_keys = clients_keys.or_else(|| secure.stands_by.then(|| open_spare_keyring(&secure.tls))?);
+    let keyring = open_clients_keyring(config)?;
+    let clients_keys = keyring.clone().ok();
+    reloader.has_clients_keys = keyring.is_ok();
+    // Only now are the faults of the stores known.
+    let mut config = config.clone();
+    config.client.secure.obstacle = keyring.clone().err();
+    let config = &config;
     let members_keys = config.members_tls().map(open_keyring).transpose()?;
     let kerberos = open_logins(config)?;
     let peers = peer_setup(config, members_keys.clone());
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
     let host_names = peers.as_ref().and_then(|it| it.manners.as_ref()?.host_names.clone());
     let failed_logins = shard::FailedLogins::default();
-    let mut gauges = gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned());
+    let mut gauges = gauges(audit_log.cloned());
     gauges.extend(logins::client_gauges(config, &failed_logins));
     gauges.extend(logins::prepare_tickets(config, &reloader.board));
     let mut host = Host::new(config, &dirs, gauges);
@@ -92,7 +96,7 @@ fn boot_and_serve(
     let (board, bounds) = (reloader.board.clone(), reloader.history.clone());
     let list_words = ringkeeper_http::ListWords::default();
     let setup = Setup {
-        keyring: clients_keys.clone(),
+        keyring,
         kerberos: kerberos.clone(),
         admission: reloader.admission.clone(),
         board: board.clone(),
@@ -178,7 +182,7 @@ fn plain_setup(config: &Config, places: Vec<Place>) -> Setup {
         listen: Vec::from_iter(client_listeners(config).into_iter().filter_map(|(at, mode)| Some((at?, mode)))),
         stack: IpStack::of(config),
         shows_as_written: ["clientPortAddress", "secureClientPortAddress"].map(|key| config.is_set(key)),
-        keyring: None,
+        keyring: Err("this server has no TLS".to_owned()),
         kerberos: None,
         backlog: config.client.listen_backlog.map_or(DEFAULT_BACKLOG, |backlog| backlog as i32),
         keepalive: config.client.tcp_keep_alive,
@@ -247,27 +251,28 @@ fn open_logins(config: &Config) -> Result<Option<Arc<KerberosAcceptor>>, ServeEr
     Ok(kerberos)
 }
 
-/// The metrics that only the driver knows. `keyrings`: for clients, and for members.
-fn gauges(keyrings: [Option<Arc<Keyring>>; 2], audit_log: Option<Arc<AuditLog>>) -> Vec<Gauge> {
-    let names = ["certificate_expires_in_s", "quorum_certificate_expires_in_s"];
-    let expiry = names.into_iter().zip(keyrings).filter_map(|(name, keyring)| -> Option<Gauge> {
-        let keyring = keyring?;
-        Some(Arc::new(move || (name, keyring.expires() - clock::now().wall.0 / 1000)))
-    });
+/// The metrics that only the driver knows.
+fn gauges(audit_log: Option<Arc<AuditLog>>) -> Vec<Gauge> {
     let lost = audit_log.map(|audit_log| -> Gauge { Arc::new(move || ("audit_lost", audit_log.lost() as i64)) });
     let dropped: Gauge = Arc::new(|| ("log_lines_dropped", Log::dropped() as i64));
-    expiry.chain(lost).chain([dropped]).collect()
+    lost.into_iter().chain([dropped]).collect()
 }
 
 fn open_keyring(tls: &tls::Settings) -> Result<Arc<Keyring>, ServeError> {
     Keyring::open(tls).map(Arc::new).map_err(ServeError::Tls)
 }
 
-/// The keys for a TLS port that a reconfig may add. No port needs them yet, so the server starts without them too.
-fn open_spare_keyring(tls: &tls::Settings) -> Option<Arc<Keyring>> {
-    let warn =
-        |error: &ServeError| tracing::warn!(code = "RK3209", %error, "a reconfig could not open a TLS port here");
-    open_keyring(tls).inspect_err(warn).ok()
+/// The keys for clients, or why there are none. That stops the start only if a port needs them already.
+fn open_clients_keyring(config: &Config) -> Result<Result<Arc<Keyring>, String>, ServeError> {
+    let secure = &config.client.secure;
+    if secure.is_on() {
+        return open_keyring(&secure.tls).map(Ok);
+    }
+    if !secure.stands_by {
+        return Ok(Err("ssl.keyStore.location is not set".to_owned()));
+    }
+    let spare = secure.obstacle.clone().map_or_else(|| Keyring::open_spare(&secure.tls).map(Arc::new), Err);
+    Ok(spare.inspect_err(|why| tracing::warn!(code = "RK3209", "a reconfig could not open a TLS port here: {why}")))
 }
 
 /// ZK: FileTxnSnapLog refuses a directory that is missing where it may not create one.

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use ringkeeper_auth::tls::Context;
 use ringkeeper_config::memory::meminfo;
 use ringkeeper_config::{Config, Machine, Outside, Reloaded, Request, assemble};
 use ringkeeper_console::Effective;
@@ -42,6 +43,7 @@ impl Drift {
         &mut self,
         request: &Request,
         settings: &Effective,
+        has_clients_keys: bool,
         reloaded: impl FnOnce(&Config) -> Result<Reloaded, String>,
     ) -> Option<Differences> {
         let is_unchanged = |(path, hash): &(PathBuf, Option<u64>)| hash_of(path, &read(path)) == *hash;
@@ -53,10 +55,15 @@ impl Drift {
         }
         let machine = NotingMachine::default();
         let loaded = assemble(request, &machine).and_then(|new| new.startable().map(|()| new));
+        let keyless = loaded.as_ref().ok().filter(|_| !has_clients_keys);
+        let lists_closed_port =
+            keyless.and_then(|new| new.ensemble.as_ref()).is_some_and(|it| it.own.secure_client.is_some());
+        let has_unusable_stores = (keyless.map(|new| &new.client.secure))
+            .is_some_and(|new| new.is_on() && Context::open(&new.tls, &|path| machine.read(path)).is_err());
         self.files = Some(machine.files.into_inner());
         self.retry_at = loaded.is_err().then(|| Instant::now() + RETRY_AFTER);
-        let would_not_start = loaded.is_err();
-        let sentences = match loaded.map(|new| (reloaded(&new), new)) {
+        let would_not_start = loaded.is_err() || has_unusable_stores;
+        let mut sentences = match loaded.map(|new| (reloaded(&new), new)) {
             Err(error) => {
                 let place = error.place.map_or("the configuration".to_owned(), |place| place.to_string());
                 let cause = match error.unreadable_file {
@@ -77,6 +84,12 @@ impl Drift {
                 kinds.map(|(step, keys)| format!("these changes wait for {step}: {}", keys.join(", "))).collect()
             }
         };
+        if lists_closed_port {
+            sentences.push("the TLS port of this server's line is closed; see RK3209 in its log".to_owned());
+        }
+        if has_unusable_stores {
+            sentences.push("the files of ssl.* cannot be loaded, so the server would not start again".to_owned());
+        }
         Some(Differences { sentences, would_not_start })
     }
 }

@@ -35,6 +35,7 @@ pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
             voters_min: if quorum.standalone_enabled { 2 } else { 1 },
             own: member(&ensemble.own),
             client_ports: client_ports(config, ensemble),
+            can_serve_tls: config.client.secure.obstacle.is_none(),
             // A pending list of servers, from `zoo.cfg.dynamic.next`.
             offered: ensemble.next.clone().map(Arc::new),
         }),

@@ -36,6 +36,8 @@ pub(crate) struct Reloader {
     running: Config,
     shard_count: u16,
     pub(super) placer: Arc<Placer>,
+    /// The server has loaded keys for its clients. Their keyring then reports faults of the stores.
+    pub(super) has_clients_keys: bool,
     /// Runs calls on the replica and the shards.
     pub machines: Machines,
     pub admission: Arc<ConnectionLimits>,
@@ -55,6 +57,7 @@ impl Reloader {
             running: config.clone(),
             shard_count: plan.executors.shard_count() as u16,
             placer: Placer::new(config, plan),
+            has_clients_keys: false,
             machines: Machines::default(),
             admission: Arc::new(ConnectionLimits::new(config)),
             effective: Effective::of(config),
@@ -77,7 +80,7 @@ impl Reloader {
                         drift = Drift::default();
                     }
                     of_settings = drift
-                        .check(&self.source.request, &self.effective, |new| {
+                        .check(&self.source.request, &self.effective, self.has_clients_keys, |new| {
                             Ok(self.placer.reloaded(&self.running, new)?.0)
                         })
                         .unwrap_or(of_settings);

@@ -61,8 +61,8 @@ pub(super) struct Setup {
     /// For the plaintext and the TLS port: the operator has set its address. The log then repeats that address, because
     /// scripts wait for it.
     pub shows_as_written: [bool; 2],
-    /// The keys for clients' TLS; `None` if no port can have TLS.
-    pub keyring: Option<Arc<Keyring>>,
+    /// The keys for clients' TLS, or why no port can have TLS.
+    pub keyring: Result<Arc<Keyring>, String>,
     /// Authenticates clients that come with Kerberos; `None` where none do.
     pub kerberos: Option<Arc<KerberosAcceptor>>,
     pub backlog: i32,
@@ -506,7 +506,7 @@ fn join_ensemble(
     bulk: &mut BulkTasks,
 ) -> io::Result<Option<(Peers, JournalReader)>> {
     let (backlog, keepalive, stack) = (setup.backlog, setup.keepalive.into(), setup.stack);
-    let options = peers::ClientOptions { backlog, keepalive, has_keys: setup.keyring.is_some() };
+    let options = peers::ClientOptions { backlog, keepalive, keyring: setup.keyring.clone() };
     let tickets = setup.board.tickets.get().cloned();
     let Some(setup) = &setup.peers else { return Ok(None) };
     let start = |it| {
@@ -686,7 +686,7 @@ impl Plan {
 }
 
 fn client_sockets(setup: &Setup, load: Arc<Load>) -> io::Result<ClientSockets> {
-    let mut sockets = ClientSockets::new(setup.admission.clone(), load, setup.keyring.clone())?;
+    let mut sockets = ClientSockets::new(setup.admission.clone(), load, setup.keyring.clone().ok())?;
     sockets.set_handshake_rules(setup.handshake_rules.clone());
     Ok(sockets)
 }

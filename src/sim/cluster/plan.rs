@@ -546,6 +546,7 @@ impl Plan {
                 voters_min: 2,
                 own: defaults.own().clone(),
                 client_ports: Default::default(),
+                can_serve_tls: true,
                 offered: None,
             }),
             drain_per_second: 1,

@@ -9,17 +9,38 @@ use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 
 use super::*;
 
-/// The CAs `servers` and `callers`, and keys with certificates from them.
+/// The CAs `servers` and `callers`, keys with certificates from them, and lists that revoke those.
 static ISSUED: LazyLock<BTreeMap<PathBuf, String>> = LazyLock::new(|| {
     let now = rustls::pki_types::UnixTime::now().as_secs() as i64;
     let (servers, callers) = (Authority::new(now).unwrap(), Authority::new(now).unwrap());
+    let issuer =
+        |by: &Authority| Issuer::from_ca_cert_pem(&by.certificate, KeyPair::from_pem(&by.key).unwrap()).unwrap();
     let issue = |(name, by, usage, host, year): (&str, &Authority, _, &str, i32)| {
         let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::new([host.to_owned()]).unwrap());
         params.distinguished_name.push(DnType::CommonName, name);
         (params.extended_key_usages, params.not_after) = (vec![usage], rcgen::date_time_ymd(year, 1, 1));
-        let issuer = Issuer::from_ca_cert_pem(&by.certificate, KeyPair::from_pem(&by.key).unwrap()).unwrap();
-        (name.into(), key.serialize_pem() + &params.signed_by(&key, &issuer).unwrap().pem())
+        params.serial_number = Some(7.into());
+        (name.into(), key.serialize_pem() + &params.signed_by(&key, &issuer(by)).unwrap().pem())
     };
+    let revoke_all = |(name, by): (&str, &Authority)| {
+        let (this_update, next_update) = (rcgen::date_time_ymd(2001, 1, 1), rcgen::date_time_ymd(3000, 1, 1));
+        let revoked = rcgen::RevokedCertParams {
+            serial_number: 7.into(),
+            revocation_time: this_update,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = rcgen::CertificateRevocationListParams {
+            this_update,
+            next_update,
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        (name.into(), list.signed_by(&issuer(by)).unwrap().pem().unwrap())
+    };
+    let lists = [("servers.crl", &servers), ("callers.crl", &callers)].map(revoke_all);
     let keys = [
         ("serves", &servers, ForServers, "zk", 3000),
         ("calls", &callers, ForClients, "zk", 3000),
@@ -30,7 +51,7 @@ static ISSUED: LazyLock<BTreeMap<PathBuf, String>> = LazyLock::new(|| {
     ];
     let authorities =
         [("servers".into(), servers.certificate.clone()), ("callers".into(), callers.certificate.clone())];
-    keys.into_iter().map(issue).chain(authorities).collect()
+    keys.into_iter().map(issue).chain(authorities).chain(lists).collect()
 });
 
 fn issued(path: &Path) -> io::Result<Vec<u8>> {
@@ -117,6 +138,18 @@ fn only_the_stores_in_use_are_needed_and_watched() {
     assert!(
         call(&own, &Settings { key_store: file("serves-from-callers"), ..port }).unwrap_err().starts_with("caller: ")
     );
+}
+
+#[test]
+fn a_caller_of_its_own_port_checks_revocation_only_with_a_list_of_the_servers_ca() {
+    let port = Settings { others: PeerKind::Clients, ..member() };
+    let with = |list: &str| call(&client_of(&Settings { revoked: Some(list.into()), ..port.clone() }), &port);
+    assert_eq!(with("callers.crl"), Ok(Some("CN=calls".to_owned())));
+    assert!(with("servers.crl").is_err_and(|why| why.starts_with("caller: ") && why.contains("is revoked")));
+    assert!(client_of(&Settings { dialled_are_named: true, ..port.clone() }).hostname_setting.is_some());
+
+    let without_trust = Settings { trust_store: StoreFile::default(), ..port.clone() };
+    assert_eq!([&port, &without_trust].map(|it| Context::accepts_own_stores(it, &issued)), [true, false]);
 }
 
 #[test]

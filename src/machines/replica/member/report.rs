@@ -163,8 +163,9 @@ fn peer_state(role: &Role, state: PeerState, is_serving: bool) -> &'static str {
 fn host_facts(facts: &Arc<HostFacts>, settings: &EnsembleSettings) -> Arc<HostFacts> {
     let Some(reconfig) = &settings.reconfig else { return facts.clone() };
     let mut facts = HostFacts { membership: Some(settings.view.to_text()), ..HostFacts::clone(facts) };
-    let ports = [("clientPort", &reconfig.client_ports.plain), ("secureClientPort", &reconfig.client_ports.tls)];
-    let ports = ports.map(|(key, at)| (key, at.as_ref().map_or(-1, |at| i32::from(at.port))));
+    let tls = reconfig.client_ports.tls.as_ref().filter(|_| reconfig.can_serve_tls);
+    let ports = [("clientPort", reconfig.client_ports.plain.as_ref()), ("secureClientPort", tls)];
+    let ports = ports.map(|(key, at)| (key, at.map_or(-1, |at| i32::from(at.port))));
     // For port 0, the facts have the kernel's choice.
     let client = ports.into_iter().filter(|(_, port)| *port != 0).map(|(key, port)| (key, port.to_string()));
     for (key, current) in settings.conf_lines().into_iter().chain(client) {

@@ -52,7 +52,7 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
         };
         let wake = Wake::new().unwrap();
         let client_listeners = Arc::new(News::new(wake.clone()));
-        let options = ClientOptions { backlog: 1, keepalive: KeepAlive::Off, has_keys: false };
+        let options = ClientOptions { backlog: 1, keepalive: KeepAlive::Off, keyring: Err(String::new()) };
         peers.with_rebinder(Some(
             Rebinder::start(setup, &bound, IpStack::Ipv4, options, client_listeners, wake, names).unwrap(),
         ))
