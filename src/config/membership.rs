@@ -169,13 +169,7 @@ fn resolve_ensemble(
             format!("peerType does not match server.{my_id}, which is {role}; the server line takes precedence"),
         );
     }
-    // Otherwise a member that listens on all addresses could not be reached at its own.
-    let is_ipv6 = |host: &str| outside.resolve(host).is_some_and(|ip| ip.is_ipv6());
-    if draft.config.client.prefers_ipv4 && own.addresses.iter().any(|at| is_ipv6(&at.host)) {
-        draft.config.client.prefers_ipv4 = false;
-        let text = format!("java.net.preferIPv4Stack has no effect, because server.{my_id} has an IPv6 address");
-        draft.notice(NoticeLevel::Info, &own.place, text);
-    }
+    keep_ipv6(draft, &own, outside);
     // As in Apache, any member's TLS port makes `x509` a known scheme, because the leader checks all ACLs.
     draft.config.auth.x509_enabled |= lines.members.values().any(|member| member.secure_client.is_some());
     let secure = &mut draft.config.client.secure;
@@ -192,6 +186,16 @@ fn resolve_ensemble(
         dynamic_config_file: draft.dynamic_config_file.as_ref().map(|setting| setting.value.clone().into()),
     });
     Ok(())
+}
+
+/// With IPv4 alone, a member that listens on all addresses could not be reached at an IPv6 address of its own.
+fn keep_ipv6(draft: &mut Draft, own: &ensemble::Member, outside: &dyn Outside) {
+    let is_ipv6 = |host: &str| outside.resolve(host).is_some_and(|ip| ip.is_ipv6());
+    if draft.config.client.prefers_ipv4 && own.addresses.iter().any(|at| is_ipv6(&at.host)) {
+        draft.config.client.prefers_ipv4 = false;
+        let text = format!("java.net.preferIPv4Stack has no effect, because server.{} has an IPv6 address", own.id);
+        draft.notice(NoticeLevel::Info, &own.place, text);
+    }
 }
 
 /// This server's line from the member list, or from `ringkeeper.ownLine` if a reconfig has left it out.

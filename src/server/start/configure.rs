@@ -74,13 +74,9 @@ fn boot_and_serve(
     audit_log: Option<&Arc<AuditLog>>,
 ) -> Result<(), ServeError> {
     let (shard_count, placer) = (placement.shard_count() as u16, reloader.placer.clone());
-    let keyring = open_clients_keyring(config)?;
+    let (config, keyring) = &with_clients_keyring(config)?;
     let clients_keys = keyring.clone().ok();
     reloader.has_clients_keys = keyring.is_ok();
-    // Only now are the faults of the stores known.
-    let mut config = config.clone();
-    config.client.secure.obstacle = keyring.clone().err();
-    let config = &config;
     let members_keys = config.members_tls().map(open_keyring).transpose()?;
     let kerberos = open_logins(config)?;
     let peers = peer_setup(config, members_keys.clone());
@@ -96,7 +92,7 @@ fn boot_and_serve(
     let (board, bounds) = (reloader.board.clone(), reloader.history.clone());
     let list_words = ringkeeper_http::ListWords::default();
     let setup = Setup {
-        keyring,
+        keyring: keyring.clone(),
         kerberos: kerberos.clone(),
         admission: reloader.admission.clone(),
         board: board.clone(),
@@ -262,17 +258,21 @@ fn open_keyring(tls: &tls::Settings) -> Result<Arc<Keyring>, ServeError> {
     Keyring::open(tls).map(Arc::new).map_err(ServeError::Tls)
 }
 
-/// The keys for clients, or why there are none. That stops the start only if a port needs them already.
-fn open_clients_keyring(config: &Config) -> Result<Result<Arc<Keyring>, String>, ServeError> {
-    let secure = &config.client.secure;
-    if secure.is_on() {
-        return open_keyring(&secure.tls).map(Ok);
-    }
-    if !secure.stands_by {
-        return Ok(Err("ssl.keyStore.location is not set".to_owned()));
-    }
-    let spare = secure.obstacle.clone().map_or_else(|| Keyring::open_spare(&secure.tls).map(Arc::new), Err);
-    Ok(spare.inspect_err(|why| tracing::warn!(code = "RK3209", "a reconfig could not open a TLS port here: {why}")))
+/// Opens the keys for clients, or says why there are none. That stops the start only if a port needs them already.
+/// Also returns the configuration with that cause, because only now are the faults of the stores known.
+fn with_clients_keyring(config: &Config) -> Result<(Config, Result<Arc<Keyring>, String>), ServeError> {
+    let mut config = config.clone();
+    let secure = &mut config.client.secure;
+    let keyring = if secure.is_on() {
+        Ok(open_keyring(&secure.tls)?)
+    } else if secure.stands_by {
+        let spare = secure.obstacle.clone().map_or_else(|| Keyring::open_spare(&secure.tls).map(Arc::new), Err);
+        spare.inspect_err(|why| tracing::warn!(code = "RK3209", "a reconfig could not open a TLS port here: {why}"))
+    } else {
+        Err("ssl.keyStore.location is not set".to_owned())
+    };
+    secure.obstacle = keyring.clone().err();
+    Ok((config, keyring))
 }
 
 /// ZK: FileTxnSnapLog refuses a directory that is missing where it may not create one.
