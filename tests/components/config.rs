@@ -608,6 +608,7 @@ fn javas_revocation_flag_is_the_default_of_crl() {
         assert_eq!(refusals("false", port), "", "{port}");
     }
     assert_eq!(refusals("true", ""), "", "without TLS nothing is checked");
+    assert_eq!(refusals("true", "admin.enableServer=false\nadmin.needClientAuth=true"), "");
     assert!(refusals("true", "secureClientPort=2281\nsslQuorum=true\nssl.crl=false").contains("sslQuorumCrlFile"));
     assert!(refusals("false", "secureClientPort=2281\nssl.crl=true").contains("ssl.crl=true cannot be honoured"));
     let config = good(&format!("{scrapers}\ncom.sun.net.ssl.checkRevocation=true\nringkeeper.sslCrlFile=/c/r"));
@@ -1266,15 +1267,68 @@ fn a_tls_port_without_a_key_store_stops_the_start_unless_a_reconfig_has_listed_i
     assert!(member_with_ports(";2181;2281", "", None).unwrap_err().to_string().contains(problem));
     let config = member_with_ports(";2181;2281", "", Some(7)).unwrap();
     assert!(!config.client.secure.is_on() && warnings(&config)[0].contains(problem));
+    assert!(member_with_ports(";;2281", "", Some(7)).unwrap_err().to_string().contains(problem), "its only port");
 }
 
 #[test]
 fn a_reconfig_may_open_a_tls_port_only_if_every_tls_setting_would_be_honoured() {
-    let stands_by = |settings: &str| member_with_ports(";2181", settings, None).unwrap().client.secure.stands_by;
-    assert!(stands_by(&format!("{KEY_STORE}reconfigEnabled=true")));
-    assert!(!stands_by(KEY_STORE) && !stands_by("reconfigEnabled=true"));
-    for fault in ["ssl.ocsp=true", "ssl.crl=true", "ssl.clientAuth=maybe", "ssl.context.supplier.class=Mine"] {
-        assert!(!stands_by(&format!("{KEY_STORE}reconfigEnabled=true\n{fault}")), "{fault}");
+    let secure = |settings: &str| member_with_ports(";2181", settings, None).unwrap().client.secure;
+    let ready = format!("{KEY_STORE}reconfigEnabled=true\n");
+    assert!(secure(&ready).stands_by && secure(&ready).obstacle.is_none());
+    assert!(!secure(KEY_STORE).stands_by && !secure("reconfigEnabled=true").stands_by);
+    for fault in [
+        "ssl.ocsp=true",
+        "ssl.crl=true",
+        "com.sun.net.ssl.checkRevocation=true",
+        "ssl.clientAuth=maybe",
+        "ssl.context.supplier.class=Mine",
+    ] {
+        let settings = format!("{ready}{fault}");
+        assert!(secure(&settings).obstacle.is_some_and(|it| it.contains(fault)), "{fault}");
+        assert!(member_with_ports(";2181;2281", &settings, Some(7)).is_err(), "{fault}");
+    }
+    assert!(member_with_ports(";2181", &ready, None).unwrap().auth.x509_enabled);
+    assert!(
+        member_with_ports(";2181", &format!("{ready}enforce.auth.enabled=true\nenforce.auth.schemes=x509"), None)
+            .is_err()
+    );
+}
+
+#[test]
+fn a_port_that_has_left_the_line_stays_closed_with_a_read_only_zoo_cfg() {
+    use ringkeeper_config::kept_lists::KeptLists;
+    use ringkeeper_zab::{Lists, Member, View};
+    // The ends of the line in zoo.cfg and in the kept list, the open ports, and whether there is a warning.
+    for (written, kept, expected, warns) in [
+        (";2181", ";;2281", [None, Some(2281)], false),
+        (";2181;2281", ";2181", [Some(2181), None], false),
+        ("", "", [Some(2181), Some(2281)], false),
+        ("", ";;2281", [Some(2181), Some(2281)], true),
+        (";2181", "", [Some(2181), Some(2281)], true),
+    ] {
+        let others = "server.2=b:1:2\nserver.3=c:1:2\n";
+        let text = format!(
+            "dataDir=/d\ninitLimit=10\nsyncLimit=5\nclientPort=2181\nsecureClientPort=2281\n{KEY_STORE}\
+             server.1=a:1:2{written}\n{others}"
+        );
+        let own = format!("server.1=a:1:2{kept}");
+        let views = View::parse(&format!("{own}\n{others}version=7")).unwrap().into();
+        let lists = KeptLists { lists: Lists { views, own: Member::parse(&own).unwrap() }, had_wildcard: false };
+        let world = World::default().with("/c/zoo.cfg", &text).with("/d/myid", "1");
+        let config = world.with("/d/ringkeeper/members", &lists.to_text(text.as_bytes())).load().unwrap();
+        let found = [config.client.client_addr, config.client.secure.addr].map(|at| at.map(|at| at.port()));
+        let has_warning = warnings(&config).iter().any(|it| it.contains("remove clientPort"));
+        assert_eq!((found, has_warning), (expected, warns), "{written} to {kept}");
+    }
+}
+
+#[test]
+fn a_member_with_an_ipv6_address_does_not_prefer_ipv4() {
+    for (host, expected) in [("[fd00::1]", false), ("10.0.0.1", true)] {
+        let text = format!("dataDir=/d\ninitLimit=10\nsyncLimit=5\nserver.1={host}:1:2\nserver.2=[fd00::2]:1:2\n");
+        let world = World::default().with("/c/zoo.cfg", &text).with("/d/myid", "1");
+        let config = world.variable_is("JVMFLAGS", "-Djava.net.preferIPv4Stack=true").load().unwrap();
+        assert_eq!(config.client.prefers_ipv4, expected, "{host}");
     }
 }
 
