@@ -73,24 +73,32 @@ impl Adopted {
         self.files().any(|(_, file)| file.modified().is_ok_and(|it| it > time))
     }
 
-    fn has_later_file(&self) -> bool {
+    /// Whether a file of Apache's was changed after the flag.
+    pub fn has_later_file(&self) -> bool {
         files::modified(&self.flag).is_some_and(|time| self.has_changed_since(time))
-    }
-
-    /// Whether there is new data, or any other sign that Apache has run. A step of `adopt` stops at both.
-    pub fn has_changed(&self) -> bool {
-        self.has_later_file() || self.has_new_data()
     }
 
     /// Whether Apache's files were restored, or Apache has written, since the flag was written. A purge only removes
     /// files, and a copy keeps the last zxid, so neither counts.
-    pub(super) fn has_new_data(&self) -> bool {
-        let text = fs::read(&self.flag).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
-        match Vec::from_iter(text.lines().skip(2)).split_first() {
+    pub fn has_new_data(&self) -> bool {
+        match self.recorded().split_first() {
             None => self.has_later_file(),
-            Some((zxid, known)) => self.file_lines().any(|it| !known.contains(&&*it)) && self.zxid_line() != *zxid,
+            Some((zxid, known)) => self.file_lines().any(|it| !known.contains(&it)) && self.zxid_line() != *zxid,
         }
+    }
+
+    /// Whether Apache has only some of its old files, and they end earlier. That may be a restore, or a clean-up.
+    pub(super) fn has_lost_newest_files(&self) -> bool {
+        let count = self.file_lines().count();
+        self.recorded()
+            .split_first()
+            .is_some_and(|(zxid, known)| (1..known.len()).contains(&count) && self.zxid_line() != *zxid)
+    }
+
+    /// The flag's lines after the directories.
+    fn recorded(&self) -> Vec<String> {
+        let text = fs::read(&self.flag).unwrap_or_default();
+        String::from_utf8_lossy(&text).lines().skip(2).map(str::to_owned).collect()
     }
 
     fn zxid_line(&self) -> String {

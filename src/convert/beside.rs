@@ -114,7 +114,11 @@ impl fmt::Display for Unimported {
             write!(f, "move {ours} away, then ")?;
         }
         if !is_same_directory(&self.apache[0], &self.ours[0]) {
-            return write!(f, "run the step `start` of the migration script");
+            let forget = forget_adopted(&self.ours[0]);
+            return write!(
+                f,
+                "run the step `start` of the migration script. If they belong to another server now, {forget}"
+            );
         }
         if !blockers.is_empty() {
             write!(f, "delete {blockers}, and ")?;
@@ -161,14 +165,26 @@ impl Volume<'_> {
         self.data_dir.join(OURS).join(MIGRATING).exists()
     }
 
-    /// Where Apache's files were moved to, if that directory is still there.
-    pub fn archive(&self) -> Option<PathBuf> {
-        let is_archive = |name: &String| {
-            let name = name.strip_prefix("version-2.").unwrap_or(name);
-            name.starts_with("imported-") || name.starts_with("unused-")
+    /// If a migration has brought data here, how to remove the trace that shows it.
+    pub fn trace_of_migration(&self) -> Option<String> {
+        let is_archive = |dir: &PathBuf| {
+            let name = dir.file_name().unwrap_or_default().to_string_lossy();
+            let name = name.trim_start_matches("version-2.");
+            (name.starts_with("imported-") || name.starts_with("unused-")) && !Contents::of(dir).is_empty()
         };
-        let find = |dir: PathBuf| Some(dir.join(files::names(&dir).ok()?.into_iter().rfind(is_archive)?));
-        find(self.data_dir.into()).or_else(|| find(self.data_dir.join(APACHE)))
+        let entries = [self.data_dir.into(), self.data_dir.join(APACHE)].into_iter().flat_map(fs::read_dir).flatten();
+        match entries.flatten().map(|it| it.path()).filter(is_archive).max() {
+            Some(archive) => Some(format!("move {} away", archive.display())),
+            None => Adopted::read(self.data_dir).map(|_| forget_adopted(self.data_dir)),
+        }
+    }
+
+    /// Fails if the directories that `adopt` has left have new data, and are still watched.
+    pub fn refuse_restore(&self) -> Result<(), ConvertError> {
+        match Adopted::read(self.data_dir).filter(|it| self.is_migrating() && it.has_new_data()) {
+            Some(adopted) => Err(self.unimported(adopted.dirs.each_ref().map(PathBuf::as_path))),
+            None => Ok(()),
+        }
     }
 
     /// Fails if the directories that `adopt` has left have new data. Returns whether they have an export instead.
@@ -193,6 +209,11 @@ impl Volume<'_> {
                 );
                 return Some(Warning { code: "RK1610", text });
             }
+            Ok(_) if self.is_migrating() && adopted.has_lost_newest_files() => format!(
+                "Apache's files in {} end earlier than at the migration. A backup that was restored there is not served. \
+                 If there is none, run the step `start` of the migration script",
+                adopted.dirs[0].display()
+            ),
             Ok(_) => format!(
                 "{} has changed since the migration, and this user cannot read it. A backup that was restored there is \
                  not served. If there is none, run `touch {}`",
@@ -259,6 +280,11 @@ impl Volume<'_> {
 
 pub(super) fn last_apache_zxid(data_dir: &Path, data_log_dir: &Path) -> Zxid {
     LastApacheTxn::find(data_dir, data_log_dir).map_or(Zxid::ZERO, |last| last.zxid)
+}
+
+/// The advice that makes the server stop looking at the directories that `adopt` has left.
+fn forget_adopted(data_dir: &Path) -> String {
+    format!("run `truncate -s 0 {}`", data_dir.join(adopted::FLAG).display())
 }
 
 fn own_state(media: &dyn BootMedia) -> Option<State> {

@@ -79,8 +79,16 @@ def steps_that_must_refuse():
         refuses(host, "touch /var/zk/version-2/new; sh plan back", "Apache has run")
         write(host, "ringkeeper", 3)
         # A restore keeps the files' times.
-        refuses(host, "rm -r /var/zk/version-2; tar xf old.tar -C /var/zk; sh plan start", "restored")
-        host.run("data=/var/lib/ringkeeper/ringkeeper; systemctl stop ringkeeper; mv $data away; sh plan start; test -e $data/migrating")
+        data, theirs = "/var/lib/ringkeeper/ringkeeper", "/var/zk/version-2"
+        refuses(host, f"rm {theirs}/new; cp -a {theirs} left; rm -r {theirs}; tar xf old.tar -C /var/zk; sh plan start", "restored")
+        refuses(host, "sh plan finish", "restored")
+        # After a restore that fails, the present data can be put back.
+        host.run(f"systemctl stop ringkeeper; mv {data} away; for it in {theirs}/snapshot.*; do echo damaged >$it; done")
+        refuses(host, "sh plan start", "RK2303")
+        host.run(f"rm -rf {theirs} {data}; cp -a left {theirs}; mv away {data}; sh plan start")
+        write(host, "ringkeeper", 4)
+        host.run(f"systemctl stop ringkeeper; mv {data} away; rm -r {theirs}; tar xf old.tar -C /var/zk")
+        host.run(f"sh plan start; test -e {data}/migrating")
         write(host, "ringkeeper", 1)
         host.run("sh plan back")
         write(host, "Apache", 2)

@@ -300,10 +300,12 @@ def test_a_restore_into_the_directories_that_adopt_has_left():
     os.utime(host.data / "imported", (0, 0))
     (host.data / "ringkeeper/migrating").touch()
     expect("RK16" not in host.has("old", "new", new=["ours"]).words and (theirs.data_log / BLOCKER).exists(), host.words)
-    # Neither a purge, nor a copy with new times, nor a lost blocker makes a restore of leftovers.
-    for log in theirs.data_log.glob("version-2/log.*"):
-        shutil.move(log, theirs.directory)
+    # Neither a lost blocker, nor deleted files, nor a copy with new times stops a start.
+    (theirs.data_log / BLOCKER).unlink()
     expect("RK16" not in host.has("old", "new", "ours").words and (theirs.data_log / BLOCKER).exists(), host.words)
+    for log in set(theirs.data_log.glob("version-2/log.*")) - {theirs.data_log / BLOCKER}:
+        shutil.move(log, theirs.directory)
+    expect("end earlier" in host.has("old", "new", "ours").words, host.words)
     for log in theirs.directory.glob("log.*"):
         shutil.copyfile(log, theirs.data_log / "version-2" / log.name)
         os.utime(theirs.data_log / "version-2" / log.name, (1, 1))
@@ -318,6 +320,10 @@ def test_a_restore_into_the_directories_that_adopt_has_left():
     expect("RK1607" in host.has("old", "new", "ours").words, host.words)
     host.move_away("ringkeeper")
     host.is_refused("RK1604")
+    theirs.move_away("version-2")
+    host.is_refused("RK1603", "truncate -s 0")
+    (host.data / "imported").write_text("")
+    host.has()
 
 
 def test_a_lost_directory_gives_no_empty_tree_after_an_import_in_place():
@@ -325,6 +331,9 @@ def test_a_lost_directory_gives_no_empty_tree_after_an_import_in_place():
     host.convert()
     host.has("old").move_away("ringkeeper")
     expect("version-2.imported-" in host.is_refused("RK1603"), "the old files are not named")
+    for file in host.data.glob("version-2.imported-*/*"):
+        file.unlink()
+    host.has()
 
 
 def test_leftovers_that_cannot_be_moved_never_stop_a_start():

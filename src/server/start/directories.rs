@@ -114,14 +114,14 @@ impl DirectoryState {
                 if is_standalone
                     && Contents::of(dirs.snapshot_folder()).is_empty()
                     && !is_unreadable(&dirs)
-                    && let Some(archive) = Volume::of(data_dir, log_dir).archive() =>
+                    && let Some(remedy) = Volume::of(data_dir, log_dir).trace_of_migration() =>
             {
                 Err(DataError::new(
                     "RK1603",
                     format!(
-                        "this server has had data, but only Apache ZooKeeper's old files are left, in {}. Put the \
-                         directory `ringkeeper` back. To start with an empty tree instead, move those files away",
-                        archive.display()
+                        "this server has taken over Apache ZooKeeper's data, but {} is missing or empty. Put it back. To \
+                         start with an empty tree instead, {remedy}",
+                        dirs.snapshot_folder().display()
                     ),
                 ))
             }

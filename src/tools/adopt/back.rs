@@ -78,9 +78,16 @@ pub(super) fn back(host: &mut Host) -> Outcome {
 /// Fails if Apache has run since the import, or its files were restored. Each server may then have data that the other
 /// lacks.
 pub(super) fn fail_if_apache_ran_again(host: &Host) -> Result<(), String> {
-    if host.adopted().has_changed() {
+    if host.adopted().has_new_data() {
         let ours = Volume::of(&host.args.data_dir, host.args.journal_dir());
         return Err(ours.unimported([&host.apache.data_dir, &host.apache.log_dir]).to_string());
+    }
+    if host.adopted().has_later_file() {
+        let flag = host.import_flag();
+        return Err(format!(
+            "Apache has run since the import, or its files were copied. They have no new data. To go on, run `touch {}`",
+            flag.display()
+        ));
     }
     match host.apache_process() {
         Some(process) => {

@@ -106,6 +106,8 @@ impl Finish {
                 "this host has not moved to {data}: first run the step `move`, or the steps `stop` and `start`"
             ));
         }
+        let volume = ringkeeper_convert::Volume::of(&args.data_dir, args.journal_dir());
+        volume.refuse_restore().map_err(|error| error.to_string())?;
         if let Some((process, _)) = Process::apache_with(&args.apache) {
             return Err(format!("Apache has been started, as process {}. Stop it, and repeat this step", process.0));
         }

@@ -295,12 +295,14 @@ fn refuse_running_apache(host: &Host, advice: &str) -> Result<(), String> {
 /// the other members are known to be running.
 pub(super) fn start(host: &mut Host, quorum: Quorum) -> Outcome {
     if has_moved(host)? && is_restore_chosen(host)? {
-        // The restored data may end before the zxid that Apache had reached.
-        host.record.zxid = None;
-        host.save_phase(Phase::Stopped)?;
-        ringkeeper_sys::durable::remove(&host.import_flag()).map_err(at(&host.import_flag()))?;
-    }
-    if has_moved(host)? {
+        refuse_running_apache(host, "Stop it, and repeat this step")?;
+        // The restored data may end before the zxid that Apache had reached. The record and the flag are saved only
+        // after the import, so that a failed one leaves the host as it was.
+        (host.record.zxid, host.record.phase) = (None, Phase::Moved);
+        let imported = import(host);
+        host.adopted().block()?;
+        imported?;
+    } else if has_moved(host)? {
         outln!("This host has moved.");
         super::back::fail_if_apache_ran_again(host)?;
     } else {
@@ -343,7 +345,7 @@ pub(super) fn start(host: &mut Host, quorum: Quorum) -> Outcome {
 /// Whether Apache's directories have new data, and the operator has moved ringkeeper's data away (RK1604).
 fn is_restore_chosen(host: &Host) -> Outcome<bool> {
     let has_data = Holdings::of(&host.args.data_dir, host.args.journal_dir())?.ours;
-    Ok(!has_data && host.ringkeeper_process().is_none() && host.adopted().has_changed())
+    Ok(!has_data && host.ringkeeper_process().is_none() && host.adopted().has_new_data())
 }
 
 /// Converts Apache's data, and writes the blocker file. The result of an interrupted import is renamed first.
