@@ -49,7 +49,8 @@ def with_the_official_variables_and_dockers_answer_to_io_uring():
     image()
     profile = json.loads(Path("/usr/share/containers/seccomp.json").read_text()) | {"defaultErrnoRet": 1, "defaultErrno": "EPERM"}
     (file := scratch() / "seccomp.json").write_text(json.dumps(profile))
-    start("official", "-p2182:2181", "-p8082:8080", f"--security-opt=seccomp={file}", ZOO_TICK_TIME=1234, ZOO_LOG4J_PROP="INFO",
+    start("official", "-p2182:2181", "-p8082:8080", "-vofficial-log:/datalog", f"--security-opt=seccomp={file}",
+          ZOO_TICK_TIME=1234, ZOO_LOG4J_PROP="INFO",
           ZOO_4LW_COMMANDS_WHITELIST="conf", ZOO_CFG_EXTRA="maxClientCnxns=7 maxSessionTimeout=99999")
     healthy("official")
     told = servers.four_letter_word(2182, "conf", 30).decode() + log_of("official")
