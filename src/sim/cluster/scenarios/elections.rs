@@ -156,7 +156,14 @@ fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
         s.connect_to(leader)?;
         let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
         s.send_request(reconfig(joining, ""));
-        s.must_survive(master, LastingFault::Cut(true, false))
+        let (epoch, fault) = (s.epoch(), LastingFault::Cut(true, false));
+        s.inject_lasting_fault(master, fault);
+        // The attempt to dial the cut master costs about a second, which the usual limit of a failover may still allow.
+        s.wait_ms(2_400)?;
+        if s.epoch() == epoch {
+            return Err(violation!([40], "the next epoch has not begun"));
+        }
+        s.must_commit_without(&[(master, fault)])
     });
 }
 

@@ -54,7 +54,10 @@ fn a_watch_fires_while_its_client_is_unheard() {
             s.send_handshake(0, members[2], 40_000)?;
             s.wait_ms(50)?;
             s.send_requests(0, vec![set(b"fires the watch")]);
-            s.wait_ms(20_000)
+            s.wait_ms(1_000)?;
+            // Otherwise the close at the end of the lease may reach the client just before the expiry commits.
+            s.black_hole_connection();
+            s.wait_ms(19_000)
         });
     }
 }

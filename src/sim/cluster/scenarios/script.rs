@@ -292,11 +292,16 @@ impl Script {
 
 // The client.
 impl Script {
-    /// Gives the connection up, and the server does not notice.
-    pub(super) fn abandon_connection(&mut self) {
+    /// Loses all further bytes of the connection, and its close.
+    pub(super) fn black_hole_connection(&mut self) {
         if let Some(connection) = self.clients[CLIENT].link.and_then(|id| self.connections.get_mut(&id)) {
             connection.link.is_black_holed = true;
         }
+    }
+
+    /// Gives the connection up, and the server does not notice.
+    pub(super) fn abandon_connection(&mut self) {
+        self.black_hole_connection();
         self.disconnect_client(CLIENT);
     }
 
