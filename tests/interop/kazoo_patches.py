@@ -35,7 +35,8 @@ RACES = [
     # A tenth of a second stands for "until they have heard of the change".
     ("tests/test_partitioner.py", "time.sleep(0.1)", f"{WAIT}(lambda: not any(one.acquired for one in self.__partitioners))"),
     # Another thread may open a socket with the number of the closed file. None gets a number this high.
-    ("tests/test_selectors_select.py", "fd = fp.fileno()\n            fp.close()", "fd = os.dup2(fp.fileno(), 1000)\n            os.close(fd)"),
+    ("tests/test_selectors_select.py", "fd = fp.fileno()\n            fp.close()",
+     "fd = os.dup2(fp.fileno(), 1000)\n            os.close(fd)"),
 ]
 
 # Bounds that only a quiet machine keeps.
