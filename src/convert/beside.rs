@@ -117,7 +117,7 @@ impl fmt::Display for Unimported {
             let forget = forget_adopted(&self.ours[0]);
             return write!(
                 f,
-                "run the step `start` of the migration script. If they belong to another server now, {forget}"
+                "run the step `start` of the migration script. If another server uses these files now, {forget}"
             );
         }
         if !blockers.is_empty() {
@@ -165,8 +165,8 @@ impl Volume<'_> {
         self.data_dir.join(OURS).join(MIGRATING).exists()
     }
 
-    /// If a migration has brought data here, how to remove the trace that shows it.
-    pub fn trace_of_migration(&self) -> Option<String> {
+    /// What an operator must do to start with an empty tree. `None` if no migration has brought data here.
+    pub fn how_to_start_empty(&self) -> Option<String> {
         let is_archive = |dir: &PathBuf| {
             let name = dir.file_name().unwrap_or_default().to_string_lossy();
             let name = name.trim_start_matches("version-2.");
@@ -210,8 +210,8 @@ impl Volume<'_> {
                 return Some(Warning { code: "RK1610", text });
             }
             Ok(_) if self.is_migrating() && adopted.has_lost_newest_files() => format!(
-                "Apache's files in {} end earlier than at the migration. A backup that was restored there is not served. \
-                 If there is none, run the step `start` of the migration script",
+                "Apache's files in {} have fewer transactions than at the migration. If you have restored a backup \
+                 there, this server does not serve it. If you have only deleted old files, run the step `start` of the migration script",
                 adopted.dirs[0].display()
             ),
             Ok(_) => format!(

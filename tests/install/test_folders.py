@@ -305,7 +305,7 @@ def test_a_restore_into_the_directories_that_adopt_has_left():
     expect("RK16" not in host.has("old", "new", "ours").words and (theirs.data_log / BLOCKER).exists(), host.words)
     for log in set(theirs.data_log.glob("version-2/log.*")) - {theirs.data_log / BLOCKER}:
         shutil.move(log, theirs.directory)
-    expect("end earlier" in host.has("old", "new", "ours").words, host.words)
+    expect("have fewer transactions" in host.has("old", "new", "ours").words, host.words)
     for log in theirs.directory.glob("log.*"):
         shutil.copyfile(log, theirs.data_log / "version-2" / log.name)
         os.utime(theirs.data_log / "version-2" / log.name, (1, 1))

@@ -114,7 +114,7 @@ impl DirectoryState {
                 if is_standalone
                     && Contents::of(dirs.snapshot_folder()).is_empty()
                     && !is_unreadable(&dirs)
-                    && let Some(remedy) = Volume::of(data_dir, log_dir).trace_of_migration() =>
+                    && let Some(remedy) = Volume::of(data_dir, log_dir).how_to_start_empty() =>
             {
                 Err(DataError::new(
                     "RK1603",

@@ -85,7 +85,7 @@ pub(super) fn fail_if_apache_ran_again(host: &Host) -> Result<(), String> {
     if host.adopted().has_later_file() {
         let flag = host.import_flag();
         return Err(format!(
-            "Apache has run since the import, or its files were copied. They have no new data. To go on, run `touch {}`",
+            "Apache has run since the import, or its files were copied. The files have no new data. To go on, run `touch {}`",
             flag.display()
         ));
     }
