@@ -96,7 +96,8 @@ pub(super) async fn of_all_members(user: User, selection: Selection) -> Result<V
     let Selection { filter, seconds } = selection;
     let activity = activity::current(&user.console, seconds).await;
     let key = (seconds, user.credentials.clone());
-    let others = user.console.state.others_reads.get(key, reads_at_others(&user, seconds)).await?;
+    let gather = reads_at_others(&user, seconds);
+    let others = user.console.state.others_reads.get_current(user.wants_current, key, gather).await?;
     Ok(compute(move || {
         let own = activity.loads(seconds).map(|(sample, load)| (&*sample.path, &sample.guards, load));
         let all = own.chain(others.rows.iter().map(|(path, ancestor_acls, load)| (&**path, ancestor_acls, *load)));

@@ -50,7 +50,7 @@ pub(super) struct User {
     pub ids: Vec<Id>,
     /// `SCHEME USER:PASSWORD`
     pub credentials: Option<String>,
-    /// `current=true`: lists of clients and watchers must not be older than the request.
+    /// `current=true`: what the members report must not be older than the request. Commands ask for that.
     pub wants_current: bool,
     /// The bearer token of this request, so that `log_out` can find the login.
     token: Option<String>,

@@ -239,8 +239,8 @@ impl ServerInfo {
     }
 
     pub(super) fn hot_paths(&self, seconds: Option<u32>) -> Outcome<Partial<HotPath>> {
-        let query = seconds.map(|seconds| format!("?seconds={seconds}")).unwrap_or_default();
-        self.get(&format!("/api/activity{query}"), "hot")
+        let query = seconds.map(|seconds| format!("&seconds={seconds}")).unwrap_or_default();
+        self.get(&format!("/api/activity?current=true{query}"), "hot")
     }
 }
 
