@@ -76,7 +76,9 @@ def test_reconfig_opens_moves_keeps_and_closes_a_tls_port(ensemble):
     # The line takes the place of the setting, and the other member's TLS port stays.
     assert f":participant;;127.0.0.1:{tls}\n" in give_ports(static, static, None, listed)
     wait_for("zoo.cfg is rewritten", lambda: "secureClientPort" not in static.cfg.read_text(), 30)
-    assert serves_tls(listed) and static.serves()
+    # The setting meant all addresses, so the port is opened again.
+    wait_for("the port has the line's address", lambda: f"for clients on 127.0.0.1:{listed} (TLS)" in static.words, 30)
+    wait_for("both members serve TLS", lambda: serves_tls(listed) and serves_tls(tls) and static.serves(), 30)
 
     give_ports(static, keyless, keyless.client_port, unopened)
     wait_for("the missing key store is logged", lambda: "RK3209" in keyless.words, 30)
