@@ -31,11 +31,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use ringkeeper_machines::replica::BootMedia;
-use ringkeeper_state::journal::{EpochEnds, JournalProgress, PROGRESS_FILE, RewindOrder, Rewound, SegmentId, Trust};
+use ringkeeper_state::journal::{JournalProgress, PROGRESS_FILE, RewindOrder, Rewound, SegmentId};
 use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::is_same_directory;
 use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::codec::epoch_ends::EpochEnds;
 use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::codec::trust::Trust;
 
 use super::advice::error_with_advice;
 use super::effects::DiskSettings;

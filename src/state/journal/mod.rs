@@ -12,7 +12,6 @@
 //! This module does not interpret transactions and does no I/O. Its caller carries out the [`DiskEffect`]s.
 
 mod batch;
-mod epoch_ends;
 pub mod packed;
 #[cfg(test)]
 mod packed_tests;
@@ -27,8 +26,7 @@ mod writer;
 #[cfg(any(test, feature = "testing"))]
 pub mod written;
 
-pub use epoch_ends::EpochEnds;
-pub use progress::{JournalProgress, Trust};
+pub use progress::JournalProgress;
 pub use reach::{Reach, Spared, Standing, Succession};
 pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, journal_id_in, peek_records, record_zxid};
 pub use rewind::{JournalEnd, Rewind, RewindOrder, Rewound};

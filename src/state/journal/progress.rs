@@ -1,8 +1,10 @@
 //! The content of the progress files, which record how far the journal has been written.
 
 use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::codec::epoch_ends::EpochEnds;
+use ringkeeper_wire::codec::trust::Trust;
 
-use super::{EpochEnds, SegmentId};
+use super::SegmentId;
 
 /// A lower bound of the data and the epochs that a server has had on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -21,28 +23,6 @@ pub struct JournalProgress {
     pub missing_after: Option<Zxid>,
     pub epoch_ends: EpochEnds,
     pub trust: Trust,
-}
-
-/// How sure a member is that its tree is right. A greater value is more trust.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Trust {
-    /// As `Unconfirmed`, and another server's digest has differed.
-    Differing,
-    /// The tree came as a snapshot, and has matched no digest of a confirmed tree since.
-    Unconfirmed,
-    #[default]
-    Confirmed,
-}
-
-impl Trust {
-    /// The form in files and packets.
-    pub fn letter(self) -> u8 {
-        b"duc"[self as usize]
-    }
-
-    pub fn of_letter(text: &[u8]) -> Option<Trust> {
-        [Trust::Differing, Trust::Unconfirmed, Trust::Confirmed].into_iter().find(|trust| text == [trust.letter()])
-    }
 }
 
 impl JournalProgress {

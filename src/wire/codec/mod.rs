@@ -6,6 +6,7 @@
 //! interpret requests or check permissions.
 
 mod chunks;
+pub mod epoch_ends;
 pub mod extension;
 pub mod frame;
 pub mod jute;
@@ -20,6 +21,7 @@ pub mod request;
 pub mod stamp;
 pub mod succession;
 pub mod touches;
+pub mod trust;
 pub mod txn;
 pub mod vote;
 pub mod wide;

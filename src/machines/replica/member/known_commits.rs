@@ -9,6 +9,8 @@
 use ringkeeper_state::mail::MissingWrites;
 use ringkeeper_state::snapshot::Loaded;
 use ringkeeper_wire::base::{Epoch, Instant, WallMs, Zxid};
+use ringkeeper_wire::codec::epoch_ends::EpochEnds;
+use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_wire::marks::mark;
 
 use super::Member;
@@ -17,7 +19,6 @@ use super::handlers::FollowHandler;
 use super::role::{Master, Role, RoleExit};
 use crate::replica::core::Core;
 use crate::replica::recovery::CommitsOnDisk;
-use ringkeeper_state::journal::{EpochEnds, Trust};
 
 pub(super) const WRITES_MISSING: &str =
     "the server has acknowledged writes that the ensemble lacks, and stays out of it";

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use ringkeeper_state::journal::Trust;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
 use ringkeeper_zab::sessions::Ability;

@@ -2,8 +2,10 @@
 //!
 //! Neither the journal nor a snapshot records that, and both may end with proposals that never had a quorum.
 
-use ringkeeper_state::journal::{EpochEnds, JournalPosition, JournalProgress, Trust};
+use ringkeeper_state::journal::{JournalPosition, JournalProgress};
 use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::codec::epoch_ends::EpochEnds;
+use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_wire::marks::mark;
 
 use super::{BootMedia, Inventory};

@@ -1,6 +1,5 @@
 //! Tests a member that was sent a wrong snapshot with a valid signature, as Apache can send one.
 
-use ringkeeper_state::journal::Trust;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Service, SurveyKind};
 use ringkeeper_state::snapshot::StreamChunks;
@@ -9,6 +8,7 @@ use ringkeeper_wire::codec::lease::TREE_COMPARED;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind, Revalidated};
 use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::succession;
+use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, TxnDigest};
 use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
 use ringkeeper_wire::marks;

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper_state::journal::Trust;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, TxnDigest};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Learner;

@@ -3,10 +3,10 @@
 
 use std::fmt;
 
-use ringkeeper_state::journal::Trust;
 use ringkeeper_state::snapshot::{Loaded, StreamReader};
 use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
 use ringkeeper_wire::base::{WallMs, Zxid};
+use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_zab::Learner;
 
 use crate::replica::core::{Core, LineageState};

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use ringkeeper_wire::base::{Epoch, Zxid};
+use crate::base::{Epoch, Zxid};
 
 /// The list must fit into the disk sector of a progress file.
 const ENDS_MAX: usize = 8;
