@@ -11,22 +11,16 @@
 
 use std::net::IpAddr;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use ringkeeper_wire::base::limits;
+use ringkeeper_wire::codec::comments::Key;
 use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::vote::{self, Preamble};
 use sha2::Sha256;
 
 use crate::Member;
-
-pub type Key = [u8; 32];
-
-/// Precedes the key, in the view of NEWLEADER and in the key's file.
-const KEY_PREFIX: &str = "#key ";
 
 const SIGNATURE_BYTES: usize = 32;
 
@@ -42,15 +36,6 @@ pub enum Shown {
     Nothing,
     /// The card is valid, and names these hosts.
     Hosts(Vec<String>),
-}
-
-pub fn key_line(key: &Key) -> String {
-    format!("{KEY_PREFIX}{}\n", STANDARD.encode(key))
-}
-
-/// The key in the first line of `text`.
-pub fn key_in(text: &str) -> Option<Key> {
-    STANDARD.decode(text.lines().next()?.strip_prefix(KEY_PREFIX)?).ok()?.try_into().ok()
 }
 
 fn signature(key: &Key, hosts: &[u8]) -> Hmac<Sha256> {
@@ -109,7 +94,7 @@ pub mod testing {
     use super::*;
 
     pub fn notification() -> Notification {
-        let (state, leader, config) = (PeerState::Looking, ServerId(4), Some("server.4=d:1:2\nversion=f".to_owned()));
+        let (state, leader, config) = (PeerState::Looking, ServerId(4), Some("server.4=d:1:2\nversion=f".into()));
         Notification { state, leader, zxid: Zxid(9), election_epoch: 1, peer_epoch: 1, version: 2, config }
     }
 
@@ -123,6 +108,7 @@ pub mod testing {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::codec::comments::key_line;
     use ringkeeper_wire::codec::vote::Notification;
 
     use super::testing::{call, notification};
@@ -160,7 +146,6 @@ mod tests {
         assert!(is_on(&signed) && !is_on(&plain));
         assert_eq!(Notification::decode(vote::cut(&signed).unwrap().unwrap().0), Ok(notification()));
         let list = format!("{}server.4=d:1:2", key_line(&KEY));
-        assert_eq!((key_in(&list), View::parse(&list)), (Some(KEY), View::parse("server.4=d:1:2")));
-        assert_eq!(key_in("#key c2hvcnQ="), None);
+        assert_eq!(View::parse(&list), View::parse("server.4=d:1:2"));
     }
 }

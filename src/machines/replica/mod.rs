@@ -54,9 +54,9 @@ use ringkeeper_state::room::{Room, RoomNews};
 use ringkeeper_state::session::{Secret, SecretBytes};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
+use ringkeeper_wire::codec::comments::Key;
 use ringkeeper_wire::codec::request;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
-use ringkeeper_zab::card::Key;
 pub use settings::{ApacheLimits, ReaperSettings, Settings, SnapshotSettings};
 
 /// The error when a standalone server is asked for something that only members do.

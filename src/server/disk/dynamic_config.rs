@@ -14,7 +14,7 @@ use ringkeeper_config::kept_lists::{self, KeptLists};
 use ringkeeper_config::rewrite::{beside, dynamic_file, listening_everywhere, next_file, static_file};
 use ringkeeper_machines::replica::Lists;
 use ringkeeper_sys::durable::{self, Draft};
-use ringkeeper_zab::card::{self, Key};
+use ringkeeper_wire::codec::comments::{Key, key_in, key_line};
 
 use super::advice::error_with_advice;
 
@@ -33,7 +33,7 @@ pub(crate) fn key_file(zoo_cfg: &Path) -> PathBuf {
 /// The membership key, if one was kept. Blocks.
 pub(crate) fn read_key(zoo_cfg: &ZooCfg) -> Option<Key> {
     let path = key_file(&zoo_cfg.path);
-    let key = fs::read_to_string(&path).and_then(|text| card::key_in(&text).ok_or(io::ErrorKind::InvalidData.into()));
+    let key = fs::read_to_string(&path).and_then(|text| key_in(&text).ok_or(io::ErrorKind::InvalidData.into()));
     key.inspect_err(|error| {
         if error.kind() != io::ErrorKind::NotFound {
             tracing::warn!(
@@ -53,7 +53,7 @@ pub(crate) fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
     let write = || {
         remove(&temporary)?;
         Draft::open(&path, temporary, File::options().write(true).create_new(true).mode(0o600))?
-            .finish_with(card::key_line(key).as_bytes())
+            .finish_with(key_line(key).as_bytes())
     };
     if let Err(error) = write() {
         tracing::warn!(code = "RK3009", "cannot write {}: {}", path.display(), error_with_advice(&path, &error));

@@ -17,7 +17,7 @@ use ringkeeper_state::room::RoomNews;
 use ringkeeper_state::session::Secret;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::Epoch;
-use ringkeeper_zab::card::Key;
+use ringkeeper_wire::codec::comments::Key;
 
 use super::advice::error_with_advice;
 use super::dynamic_config::ZooCfg;

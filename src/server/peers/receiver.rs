@@ -6,7 +6,7 @@ use ringkeeper_machines::replica::{Effects, PeerNews, Replica};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::session::Secret;
 use ringkeeper_wire::base::{LinkId, Now};
-use ringkeeper_zab::card::Key;
+use ringkeeper_wire::codec::comments::Key;
 
 /// Each method is that of [`Replica`]. None has a default, so none can be forgotten.
 pub(crate) trait PeerReceiver {

@@ -12,7 +12,8 @@ use std::net::{IpAddr, SocketAddr};
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_sys::random;
 use ringkeeper_wire::base::{Instant, LinkId, Now, limits};
-use ringkeeper_zab::card::{self, Key, Shown};
+use ringkeeper_wire::codec::comments::Key;
+use ringkeeper_zab::card::{self, Shown};
 use ringkeeper_zab::link_to_evict;
 
 use super::local_users::is_local;
@@ -69,7 +70,7 @@ impl Peers {
     }
 
     /// The key for checking cards. Only the election port accepts cards.
-    fn key_for(&self, port: PeerPort) -> Option<card::Key> {
+    fn key_for(&self, port: PeerPort) -> Option<Key> {
         self.keys.as_ref().filter(|_| port == PeerPort::Election)?.stored_key
     }
 

@@ -204,7 +204,7 @@ impl<M: Machine> Cluster<M> {
             let (leader, zxid) = (ServerId(rng.below(9) as i64), Zxid(rng.next() as i64));
             let (election_epoch, peer_epoch) = (rng.next() as i64, rng.next() as i64);
             let state = *rng.pick(&[PeerState::Looking, PeerState::Leading, PeerState::Following]);
-            let config = rng.chance(500).then(|| "server.1=elsewhere:1:2:participant\nversion=f".to_owned());
+            let config = rng.chance(500).then(|| "server.1=elsewhere:1:2:participant\nversion=f".into());
             let notification = Notification { state, leader, zxid, election_epoch, peer_epoch, version: 2, config };
             bytes.extend_from_slice(&notification.encode());
         }

@@ -6,6 +6,7 @@
 //! interpret requests or check permissions.
 
 mod chunks;
+pub mod comments;
 pub mod epoch_ends;
 pub mod extension;
 pub mod frame;

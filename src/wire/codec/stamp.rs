@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn a_reader_without_stamps_sees_the_plain_message() {
         let stamp = Stamp { identity: agreed(u64::MAX), disputed: Some(Zxid(9)) };
-        let (state, leader, config) = (PeerState::Looking, ServerId(4), Some("server.4=d:1:2".to_owned()));
+        let (state, leader, config) = (PeerState::Looking, ServerId(4), Some("server.4=d:1:2".into()));
         let plain = Notification { state, leader, zxid: Zxid(9), election_epoch: 1, peer_epoch: 1, version: 2, config };
         let stamped = stamp.on_notification(&plain.encode());
         let payload = vote::cut(&stamped).unwrap().unwrap().0;

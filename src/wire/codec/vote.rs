@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 
+use super::comments::VoteText;
 use super::partial::{Lack, Partial};
 use super::{Malformed, Reader, Writer, frame};
 use crate::base::{PeerAddress, ServerId, Zxid};
@@ -152,8 +153,8 @@ pub struct Notification {
     pub peer_epoch: i64,
     /// The received version. [`Notification::VERSION`] is always sent instead.
     pub version: i32,
-    /// The text of the sender's committed configuration, not validated.
-    pub config: Option<String>,
+    /// The sender's committed list of servers, and ringkeeper's additions.
+    pub config: Option<VoteText>,
 }
 
 impl Notification {
@@ -162,7 +163,7 @@ impl Notification {
 
     /// The notification with its length in front.
     pub fn encode(&self) -> Bytes {
-        let config = self.config.as_deref().unwrap_or_default();
+        let config = self.config.as_ref().map(VoteText::to_string).unwrap_or_default();
         let mut out = Vec::with_capacity(48 + config.len());
         let w = &mut Writer(&mut out);
         // The fields before the configuration's text take 44 bytes.
@@ -197,7 +198,7 @@ impl Notification {
         let mut config = None;
         if version > 1 {
             let bytes = r.buffer()?.ok_or(Malformed("negative length"))?;
-            config = (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into_owned());
+            config = (!bytes.is_empty()).then(|| VoteText::from(&*String::from_utf8_lossy(bytes)));
         }
         Ok(Notification { state, leader, zxid, election_epoch, peer_epoch, version, config })
     }

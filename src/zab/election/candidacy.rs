@@ -13,8 +13,6 @@ use ringkeeper_wire::marks::mark;
 use super::{Election, ElectionEffect, Tally, Vote};
 use crate::detector::timers::{HEARD_WITHIN_MS, WITHDRAW_AFTER_MS};
 
-pub(super) const WITHDRAWN_PREFIX: &str = "#withdrawn\n";
-
 /// A server's currentEpoch and last zxid. The greater position is the *longer* log.
 type LogPosition = (i64, Zxid);
 
@@ -86,7 +84,7 @@ impl Candidacy {
 }
 
 pub(super) fn is_withdrawn(notification: &Notification) -> bool {
-    notification.config.as_deref().is_some_and(|text| text.starts_with(WITHDRAWN_PREFIX))
+    notification.config.as_ref().is_some_and(|text| text.is_withdrawn)
 }
 
 fn log_position(vote: &Vote) -> LogPosition {

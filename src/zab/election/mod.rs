@@ -40,6 +40,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
+use ringkeeper_wire::codec::comments::VoteText;
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
 
@@ -354,12 +355,9 @@ impl Election {
         out.extend(voters.map(|to| ElectionEffect::Send { to, bytes: bytes.clone() }));
     }
 
-    /// Encodes `vote`. The marks for "withdrawn" and "prepared" are comment lines in the view's text, which Apache
-    /// ignores.
     fn notification(&self, vote: Vote) -> Bytes {
         let is_withdrawn = self.state == PeerState::Looking && self.candidacy.has_withdrawn && vote.leader == self.me;
-        let withdrawn = if is_withdrawn { candidacy::WITHDRAWN_PREFIX } else { "" };
-        let prepared = if self.is_voting() && self.prepared.is_some() { prepared::PREPARED_COMMENT } else { "" };
+        let is_prepared = self.is_voting() && self.prepared.is_some();
         Notification {
             state: self.state,
             leader: vote.leader,
@@ -369,7 +367,7 @@ impl Election {
             election_epoch: if self.newcomer.is_some() { 0 } else { vote.election_epoch },
             peer_epoch: vote.peer_epoch,
             version: Notification::VERSION,
-            config: Some(format!("{withdrawn}{prepared}{}", self.config_to_send())),
+            config: Some(VoteText { is_withdrawn, is_prepared, ..self.config_to_send() }),
         }
         .encode()
     }

@@ -16,8 +16,6 @@ use ringkeeper_wire::marks::mark;
 use super::{Election, ElectionEffect};
 use crate::View;
 
-pub(super) const PREPARED_COMMENT: &str = "#prepared\n";
-
 /// The epoch reported while the vote is withheld. With 0, an empty server would conclude that this one is empty too.
 const WITHHELD_EPOCH: Epoch = Epoch(1);
 
@@ -48,7 +46,7 @@ enum VoterData {
 }
 
 pub(super) fn is_from_prepared(notification: &Notification) -> bool {
-    notification.config.as_deref().is_some_and(|text| text.contains(PREPARED_COMMENT))
+    notification.config.as_ref().is_some_and(|text| text.is_prepared)
 }
 
 impl Prepared {

@@ -16,11 +16,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid, limits};
+use ringkeeper_wire::codec::comments::VoteText;
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
 
 use super::Election;
-use super::candidacy::WITHDRAWN_PREFIX;
 use crate::{Member, View, Views, Vote};
 
 /// A voter's differing view is compared with ours at most this often.
@@ -28,15 +28,6 @@ const COMPARE_INTERVAL_MS: u64 = 60_000;
 
 /// How many characters of such a view are logged.
 const CONFIG_LOGGED_CHARS_MAX: usize = 2_000;
-
-/// Precedes the line of a joiner that is a candidate.
-const CANDIDATE_PREFIX: &str = "#stands ";
-
-/// Precedes the line of a guest, which must connect before a requested `reconfig` can go ahead.
-const GUEST_PREFIX: &str = "#invites ";
-
-/// Precedes the id of a joiner whose vote the sender needs. An observer may not know that it is one.
-const AWAITED_PREFIX: &str = "#awaits ";
 
 /// Joiners are admitted only while there are fewer candidates than this.
 const CANDIDATES_MAX: usize = 256;
@@ -94,7 +85,7 @@ impl Election {
     /// its view lists both of us.
     pub fn newer_view(&self, from: ServerId, notification: &Notification) -> Option<View> {
         let text = self.differing_view_text(notification).filter(|_| self.state == PeerState::Looking)?;
-        let view = View::parse(text).ok().filter(|view| self.is_superseded_by(view) && view.check().is_ok())?;
+        let view = View::parse(&text.list).ok().filter(|view| self.is_superseded_by(view) && view.check().is_ok())?;
         let has_both = [from, self.me].iter().all(|id| view.members.contains_key(id));
         (has_both || self.candidates.members.contains_key(&from)).then_some(view)
     }
@@ -107,9 +98,10 @@ impl Election {
     }
 
     /// The sender's view as text, if reconfiguration is enabled and the text differs from ours and is not too long.
-    fn differing_view_text<'a>(&self, notification: &'a Notification) -> Option<&'a str> {
-        let is_other = |text: &&str| *text != self.config && text.len() <= 2 * limits::VIEW_BYTES_MAX;
-        notification.config.as_deref().filter(|_| self.is_reconfig_enabled).filter(is_other)
+    fn differing_view_text<'a>(&self, notification: &'a Notification) -> Option<&'a VoteText> {
+        let is_other =
+            |text: &&VoteText| !text.is_only(&self.config) && text.to_string().len() <= 2 * limits::VIEW_BYTES_MAX;
+        notification.config.as_ref().filter(|_| self.is_reconfig_enabled).filter(is_other)
     }
 
     /// Whether this server votes for itself.
@@ -118,24 +110,24 @@ impl Election {
     }
 
     /// The view's text for our notifications. A joiner that is a candidate puts its own `server.N` line in front.
-    pub(super) fn config_to_send(&self) -> String {
+    pub(super) fn config_to_send(&self) -> VoteText {
+        let plain = VoteText::of_list(&self.config);
         match self.candidates.members.get(&self.me).filter(|_| self.is_candidate() && !self.view.is_voter(self.me)) {
             Some(listed) => {
                 let own = with_quorum_ports(listed, self.own.line.as_ref().unwrap_or(listed));
-                format!("{CANDIDATE_PREFIX}{}\n{}", own.to_text(), self.config)
+                VoteText { stands: Some(own.to_text()), ..plain }
             }
             None => {
                 let joiners =
                     self.next_view.iter().flat_map(|next| next.voters()).filter(|id| !self.view.is_voter(*id));
-                joiners.map(|id| format!("{AWAITED_PREFIX}{id}\n")).chain([self.config.clone()]).collect()
+                VoteText { awaits: joiners.collect(), ..plain }
             }
         }
     }
 
     pub(super) fn note_if_awaited(&mut self, notification: &Notification) {
-        let text = self.differing_view_text(notification).unwrap_or_default();
-        let mut ids = text.lines().filter_map(|line| line.strip_prefix(AWAITED_PREFIX)?.parse().ok());
-        self.own.is_awaited |= ids.any(|id| ServerId(id) == self.me);
+        self.own.is_awaited |=
+            self.differing_view_text(notification).is_some_and(|text| text.awaits.contains(&self.me));
     }
 
     /// Whether the next leader may need this server for a quorum of a pending view.
@@ -145,11 +137,8 @@ impl Election {
 
     /// Admits the sender as a candidate if it is a joiner that announces itself.
     pub(super) fn admit_announced_joiner(&mut self, from: ServerId, notification: &Notification) {
-        let parts = self.differing_view_text(notification).and_then(|text| {
-            text.trim_start_matches(WITHDRAWN_PREFIX).strip_prefix(CANDIDATE_PREFIX)?.split_once('\n')
-        });
-        if let Some((line, config)) = parts
-            && config == self.config
+        if let Some(VoteText { stands: Some(line), list, .. }) = self.differing_view_text(notification)
+            && *list == self.config
             && let Ok(joiner) = Member::parse(line)
             && joiner.id == from
         {
@@ -167,11 +156,11 @@ impl Election {
     }
 
     /// Encodes this server's current vote, for sending without being asked. A leader uses it to pass the lines of its
-    /// `guests` (see `GUEST_PREFIX`) to the other members.
+    /// `guests` to the other members.
     pub fn word(&self, guests: &[Member]) -> Bytes {
         let Vote { leader, zxid, election_epoch, peer_epoch } = self.vote();
-        let lines = guests.iter().map(|guest| format!("{GUEST_PREFIX}{}\n", guest.to_text()));
-        let config = Some(lines.chain([self.config.clone()]).collect());
+        let invites = guests.iter().map(Member::to_text).collect();
+        let config = Some(VoteText { invites, ..VoteText::of_list(&self.config) });
         let (state, version) = (self.state, Notification::VERSION);
         Notification { state, leader, zxid, election_epoch, peer_epoch, version, config }.encode()
     }
@@ -179,8 +168,9 @@ impl Election {
     /// The servers that a `reconfig` waits for, as named in this notification. Empty unless the sender is our leader.
     pub fn guests(&self, from: ServerId, notification: &Notification) -> Vec<Member> {
         let is_leader = self.state != PeerState::Looking && from == self.elected.leader;
-        let lines = self.differing_view_text(notification).filter(|_| is_leader).unwrap_or_default().lines();
-        lines.map_while(|line| Member::parse(line.strip_prefix(GUEST_PREFIX)?).ok()).take(CANDIDATES_MAX).collect()
+        let lines =
+            self.differing_view_text(notification).filter(|_| is_leader).into_iter().flat_map(|text| &text.invites);
+        lines.map_while(|line| Member::parse(line).ok()).take(CANDIDATES_MAX).collect()
     }
 
     /// The active view in the form that may be shared: each wildcard address is replaced by the host that the other
@@ -210,12 +200,12 @@ impl Election {
 
     /// Compares the sender's view with ours, at a limited rate. Learns hosts from it, or logs that the two differ.
     pub(super) fn compare_views(&mut self, from: ServerId, notification: &Notification, now: Instant) {
-        let Some(text) = notification.config.as_deref().filter(|text| *text != self.config) else { return };
+        let Some(text) = notification.config.as_ref().filter(|text| !text.is_only(&self.config)) else { return };
         if self.views_compared_at.get(&from).is_some_and(|at| now < at.plus_ms(COMPARE_INTERVAL_MS)) {
             return;
         }
         self.views_compared_at.insert(from, now);
-        match View::parse(text) {
+        match View::parse(&text.list) {
             // Our view has a wildcard address, for which the sender may know the host.
             Ok(sender_view)
                 if self.is_reconfig_enabled
@@ -228,7 +218,7 @@ impl Election {
             // error.
             Ok(sender_view) if self.is_reconfig_enabled || sender_view.same_members(&self.view) => {}
             Ok(_) => {
-                let config: String = text.chars().take(CONFIG_LOGGED_CHARS_MAX).collect();
+                let config: String = text.to_string().chars().take(CONFIG_LOGGED_CHARS_MAX).collect();
                 tracing::error!(code = "RK3103", server = from.0, config, "a member has a different member list");
             }
             Err(fault) => {

@@ -9,6 +9,7 @@
 use ringkeeper_state::mail::MissingWrites;
 use ringkeeper_state::snapshot::Loaded;
 use ringkeeper_wire::base::{Epoch, Instant, WallMs, Zxid};
+use ringkeeper_wire::codec::comments::SyncText;
 use ringkeeper_wire::codec::epoch_ends::EpochEnds;
 use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_wire::marks::mark;
@@ -22,9 +23,6 @@ use crate::replica::recovery::CommitsOnDisk;
 
 pub(super) const WRITES_MISSING: &str =
     "the server has acknowledged writes that the ensemble lacks, and stays out of it";
-
-/// Begins the line of a leader's text that has the [`EpochEnds`]. To Apache it is a comment.
-const EPOCH_ENDS: &str = "#epoch-ends=";
 
 /// The pause before a member asks a leader again that may only be slow to apply its commits.
 const LAGGING_LEADER_PAUSE_MS: u64 = 1_000;
@@ -167,13 +165,12 @@ impl KnownCommits {
         self.epoch_ends.with(proposed.max(cx.core.storage.journal.last_appended()), epoch, self.tag)
     }
 
-    /// A line for the text of DIFF, TRUNC and NEWLEADER.
-    pub(crate) fn epoch_ends_line(&self, master: &Master<'_>, cx: &Context<'_>) -> String {
-        let ends = match master {
+    /// The ends for the text of DIFF, TRUNC and NEWLEADER.
+    pub(crate) fn ends_for_learner(&self, master: &Master<'_>, cx: &Context<'_>) -> EpochEnds {
+        match master {
             Master::Leader(leader) => self.ends_before(Epoch(leader.epoch()), cx),
             Master::OfObservers(_) => self.epoch_ends,
-        };
-        format!("\n{EPOCH_ENDS}{ends}\n")
+        }
     }
 
     /// A leader's snapshot is about to replace the state in memory, whose last change is `last_change`.
@@ -386,7 +383,7 @@ impl FollowHandler<'_> {
     /// from the operator.
     pub(super) fn check_diff(&mut self, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
         if mark("a member checks the ends of the epochs before it logs a DIFF") {
-            self.check_epoch_ends(&String::from_utf8_lossy(text), cx)?;
+            self.check_epoch_ends(&SyncText::decode(text), cx)?;
         }
         self.check_keeps_files()
     }
@@ -410,10 +407,9 @@ impl FollowHandler<'_> {
 
     /// Checks the text of NEWLEADER, before a snapshot is written. Later writes can hide a loss from
     /// [`Self::check_snapshot`], but not from this check. Apache sends no ends.
-    pub(super) fn check_epoch_ends(&mut self, text: &str, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(super) fn check_epoch_ends(&mut self, text: &SyncText, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let commits = &mut self.ensemble.commits;
-        let ends = text.lines().find_map(|line| EpochEnds::parse(line.strip_prefix(EPOCH_ENDS)?));
-        commits.leaders_epoch_ends = ends.unwrap_or_default();
+        commits.leaders_epoch_ends = text.epoch_ends.unwrap_or_default();
         if commits.leaders_epoch_ends.has_forgotten(commits.through)
             && mark("a member keeps its files if the leader has forgotten its epoch")
         {

@@ -5,15 +5,13 @@ use bytes::Bytes;
 use ringkeeper_state::mail::ToShard;
 use ringkeeper_state::session::{IdRanges, Passwords, Secret, SecretBytes};
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SessionId, ShardId};
+use ringkeeper_wire::codec::comments::SyncText;
 use ringkeeper_wire::codec::{Reader, Writer};
 use ringkeeper_wire::marks::mark;
 
 use super::Member;
 use super::events::Context;
 use super::role::Role;
-
-/// A comment after the list of servers in NEWLEADER, by which the sender asks for notices.
-pub(super) const ASKS_FOR_NOTICES: &str = "\n#session-secret\n";
 
 /// Rule W7: how long the first leader of a new ensemble lets clients wait for the secret.
 const FIRST_WAIT_MS: u64 = 1_000;
@@ -124,10 +122,10 @@ fn decide(secret: &mut Secret, older_sessions: Option<IdRanges>, epoch: Epoch) {
 
 impl Member {
     /// Handles the text of NEWLEADER. Call before NEWLEADER is acknowledged.
-    pub(super) fn greet_with_secret(&mut self, text: &str, cx: &mut Context<'_>) {
+    pub(super) fn greet_with_secret(&mut self, text: &SyncText, cx: &mut Context<'_>) {
         let (Some(shared), Role::Following(following)) = (&mut self.shared_secret, &self.role) else { return };
         let mut secret = shared.secret.clone();
-        shared.sent_to_master = text.contains(ASKS_FOR_NOTICES).then(Bytes::new);
+        shared.sent_to_master = text.asks_for_notices.then(Bytes::new);
         if shared.sent_to_master.is_none() {
             // Rule W5.
             shared.obstacles = vec![(following.learner.leader(), Stance::Unable)];

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::codec::comments::{LeadersTree, SyncText};
 use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
@@ -21,9 +22,6 @@ use super::events::Context;
 use super::handlers::FollowHandler;
 use super::role::{Role, RoleExit};
 use crate::replica::core::Core;
-
-/// Begins the line of NEWLEADER's text that has a [`LeadersTree`]. To Apache it is a comment.
-const TREE_LINE: &str = "#tree=";
 
 pub(crate) struct TreeTrust {
     /// Of the tree in memory.
@@ -43,25 +41,6 @@ pub(crate) struct TreeTrust {
 enum Comparison {
     Same,
     Better,
-}
-
-struct LeadersTree {
-    digest: i64,
-    trust: Trust,
-    /// The digest includes proposals, which an observer does not get.
-    has_proposals: bool,
-}
-
-impl LeadersTree {
-    fn find_in(text: &str) -> Option<LeadersTree> {
-        let mut fields = text.lines().find_map(|line| line.strip_prefix(TREE_LINE))?.split(' ');
-        let digest = fields.next()?.parse().ok()?;
-        Some(LeadersTree {
-            digest,
-            trust: Trust::of_letter(fields.next()?.as_bytes())?,
-            has_proposals: fields.next()? != "0",
-        })
-    }
 }
 
 impl TreeTrust {
@@ -105,14 +84,10 @@ impl TreeTrust {
         self.level == Trust::Confirmed || self.asked_leader != Some(leader)
     }
 
-    /// A line for NEWLEADER's text. Call when the learner has been sent everything that the tree contains.
-    pub(crate) fn line_for_learner(&self, leader: &Leader, core: &Core) -> String {
-        let (digest, trust) = (core.tree.digest(), char::from(self.level.letter()));
-        if core.settings.digest {
-            format!("{TREE_LINE}{digest} {trust} {}\n", leader.outstanding_count())
-        } else {
-            String::new()
-        }
+    /// For NEWLEADER's text. Call when the learner has been sent everything that the tree contains.
+    pub(crate) fn tree_for_learner(&self, leader: &Leader, core: &Core) -> Option<LeadersTree> {
+        let tree = LeadersTree { digest: core.tree.digest(), trust: self.level, proposals: leader.outstanding_count() };
+        core.settings.digest.then_some(tree)
     }
 
     /// A voter whose tree differs from this leader's, and has more trust.
@@ -136,10 +111,10 @@ impl Ensemble {
 
 impl FollowHandler<'_> {
     /// Compares the two trees at NEWLEADER, before this member acknowledges or serves anything.
-    pub(super) fn compare_trees(&mut self, text: &str, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+    pub(super) fn compare_trees(&mut self, text: &SyncText, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let (ensemble, own) = (&mut *self.ensemble, cx.core.tree.digest());
         let level = ensemble.trust.level;
-        let leaders = LeadersTree::find_in(text).filter(|it| !(it.has_proposals && ensemble.settings.observer));
+        let leaders = text.tree.filter(|it| !(it.proposals > 0 && ensemble.settings.observer));
         let Some(LeadersTree { digest, trust, .. }) = leaders.filter(|_| mark("trees are compared at NEWLEADER"))
         else {
             // Any leader but Apache checks the snapshots that it sends, so its tree is the better guess.

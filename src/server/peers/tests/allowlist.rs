@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use bytes::Bytes;
 use ringkeeper_auth::tls::{ClientAuth, Settings};
 use ringkeeper_wire::base::limits;
+use ringkeeper_wire::codec::comments::Key;
 use ringkeeper_zab::card;
 
 use super::tls::{Stage, member, settings};
@@ -20,7 +21,7 @@ use crate::executor::helper::News;
 use crate::executor::wake::Wake;
 
 const UNKNOWN: &str = "127.66.0.1";
-const KEY: card::Key = [7; 32];
+const KEY: Key = [7; 32];
 
 /// The last byte of the address of "wanderer"; 0: it has none.
 static WANDERER: AtomicU8 = AtomicU8::new(1);

@@ -120,7 +120,7 @@ fn looking_begins_a_round_and_tells_every_voter() {
 fn every_notification_carries_the_configuration_at_version_zero() {
     let mut server = Harness::looking(1, View { version: 9, ..view_of(&[1, 2], &[]) });
     let Some(ElectionEffect::Send { bytes, .. }) = server.out.pop() else { panic!("nothing sent") };
-    let config = Notification::decode(vote::cut(&bytes).unwrap().unwrap().0).unwrap().config.unwrap();
+    let config = Notification::decode(vote::cut(&bytes).unwrap().unwrap().0).unwrap().config.unwrap().to_string();
     assert!(config.ends_with("version=0") && config.starts_with("server.1=zk1:2001:3001:participant\n"), "{config}");
 }
 

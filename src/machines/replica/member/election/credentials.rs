@@ -12,9 +12,9 @@
 
 use bytes::Bytes;
 use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::codec::comments::Key;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity, Stamp};
-use ringkeeper_zab::card::Key;
-use ringkeeper_zab::{Leader, LearnerIdentity, View, Views, card};
+use ringkeeper_zab::{Leader, LearnerIdentity, Views, card};
 
 use crate::replica::EnsembleSettings;
 
@@ -98,14 +98,9 @@ impl Credentials {
         }
     }
 
-    /// The text that NEWLEADER carries: the membership key, if there is one, and the list of servers.
-    pub(crate) fn list_with_key(&self, list: &View) -> String {
-        self.key.as_ref().map(card::key_line).unwrap_or_default() + &list.to_text()
-    }
-
-    /// Takes the leader's key, if the list that has come with NEWLEADER has one.
-    pub(crate) fn take_key_from(&mut self, list: &str) {
-        self.key = card::key_in(list).or(self.key);
+    /// Takes the leader's key, if NEWLEADER has one.
+    pub(crate) fn adopt_key(&mut self, key: Option<Key>) {
+        self.key = key.or(self.key);
     }
 
     /// Appends the identity to a vote.

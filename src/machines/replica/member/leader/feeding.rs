@@ -2,12 +2,12 @@
 //! `learner_sync.rs` chooses between DIFF, TRUNC and SNAP.
 
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::comments::SyncText;
 
 use super::learner_sync::send_snapshot;
 use crate::replica::StretchNews;
 use crate::replica::member::events::Context;
 use crate::replica::member::handlers::SyncHandler;
-use crate::replica::member::passwords::ASKS_FOR_NOTICES;
 use crate::replica::member::role::Master;
 
 impl SyncHandler<'_> {
@@ -69,22 +69,24 @@ impl SyncHandler<'_> {
 
     /// Everything up to `through` is queued for the learner. From here on it gets the live stream.
     fn start_live_stream(&mut self, link: LinkId, through: Zxid, cx: &mut Context<'_>) {
-        let ends = self.ensemble.commits.epoch_ends_line(&self.master, cx);
         let views = self.ensemble.views();
-        let credentials = &self.ensemble.voting.credentials;
-        let request = if self.master.learners().has_notice() { ASKS_FOR_NOTICES } else { "" };
+        let text = SyncText {
+            key: self.ensemble.voting.credentials.key().copied(),
+            epoch_ends: Some(self.ensemble.commits.ends_for_learner(&self.master, cx)),
+            asks_for_notices: self.master.learners().has_notice(),
+            ..SyncText::default()
+        };
         match &mut self.master {
             Master::Leader(leader) => {
-                // NEWLEADER carries the list of servers, the membership key, the ends of the epochs and the digest.
-                let tree = self.ensemble.trust.line_for_learner(leader, cx.core);
-                let config = credentials.list_with_key(views.newest()) + &ends + &tree + request;
+                let tree = self.ensemble.trust.tree_for_learner(leader, cx.core);
+                let config = SyncText { list: views.newest().to_text(), tree, ..text }.encode();
                 cx.steps.leader(|out| leader.follow(link, through, through, &config, out));
             }
             Master::OfObservers(master) => {
                 // An observer master passes on only what is committed.
                 let is_committed = views.newest().version <= through.0;
-                let list = credentials.list_with_key(if is_committed { views.newest() } else { &views.active });
-                let config = list + &ends + request;
+                let list = if is_committed { views.newest().to_text() } else { views.active.to_text() };
+                let config = SyncText { list, ..text }.encode();
                 cx.steps.master(|out| master.follow(link, through, &config, out));
             }
         }

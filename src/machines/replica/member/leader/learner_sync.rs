@@ -14,6 +14,7 @@ use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::{StreamChunks, stream};
 use ringkeeper_wire::base::{Epoch, LinkId, Zxid};
+use ringkeeper_wire::codec::comments::SyncText;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{CommittedLog, Learners, Plan, SyncKind};
@@ -158,9 +159,10 @@ impl LearnerSync {
             truncate_to = Some(zxid);
         }
         let last_in_common = truncate_to.unwrap_or(learner_last);
+        let epoch_ends = Some(ensemble.commits.ends_for_learner(master, cx));
         // A learner without a stamp may be ringkeeper too, and Apache ignores the data.
         let data = (master.learners().is_stamped(link) || mark("every learner gets the ends before a DIFF"))
-            .then(|| ensemble.commits.epoch_ends_line(master, cx).into());
+            .then(|| SyncText { epoch_ends, ..SyncText::default() }.encode().into());
         let with_ends = |kind, zxid| Packet { data: data.clone(), ..Packet::bare(kind, zxid) };
         let first_packet = |diff_zxid| match truncate_to {
             Some(zxid) => with_ends(PacketKind::Trunc, zxid),

@@ -25,6 +25,7 @@ use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::writers::Source;
 use ringkeeper_wire::base::{Epoch, ServerId, Zxid, limits};
+use ringkeeper_wire::codec::comments::SyncText;
 use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_zab::sessions::Ability;
@@ -67,10 +68,10 @@ impl FollowHandler<'_> {
         Ok(())
     }
 
-    fn on_new_leader(&mut self, config: &[u8], cx: &mut Context<'_>) {
+    fn on_new_leader(&mut self, text: &SyncText, cx: &mut Context<'_>) {
         // Mark this member's record of touches as incomplete, until the new leader has sent its own record.
         self.clients.leases.touches.on_joining();
-        self.ensemble.on_leaders_server_list(&String::from_utf8_lossy(config), cx);
+        self.ensemble.on_leaders_server_list(text, cx);
         self.following.sync.on_new_leader(&mut self.following.learner, cx);
     }
 }
@@ -200,11 +201,11 @@ impl Member {
     }
 
     fn on_new_leader(&mut self, config: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
-        let text = String::from_utf8_lossy(config);
+        let text = SyncText::decode(config);
         if let Some(mut handler) = self.follow_handler() {
             handler.check_epoch_ends(&text, cx)?;
             handler.compare_trees(&text, cx)?;
-            handler.on_new_leader(config, cx);
+            handler.on_new_leader(&text, cx);
         }
         self.greet_with_secret(&text, cx);
         Ok(())

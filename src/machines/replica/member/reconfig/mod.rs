@@ -24,6 +24,7 @@ mod request;
 use std::sync::Arc;
 
 use ringkeeper_wire::base::{Epoch, Now, ServerId, Zxid};
+use ringkeeper_wire::codec::comments::SyncText;
 use ringkeeper_zab::{Leader, View};
 
 use self::membership::logged_view;
@@ -76,12 +77,12 @@ impl Ensemble {
     }
 
     /// Handles the list of servers in NEWLEADER.
-    pub(crate) fn on_leaders_server_list(&mut self, text: &str, cx: &mut Context<'_>) {
+    pub(crate) fn on_leaders_server_list(&mut self, text: &SyncText, cx: &mut Context<'_>) {
         if self.settings.reconfig.is_some() {
             // The text also carries the membership key.
-            self.voting.credentials.take_key_from(text);
+            self.voting.credentials.adopt_key(text.key);
         }
-        if let Ok(view) = View::parse(text) {
+        if let Ok(view) = View::parse(&text.list) {
             self.membership.offer(&view, &mut self.voting, &mut self.settings, cx);
         }
     }
