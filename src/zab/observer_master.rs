@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SessionId, Zxid};
-use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::lease::{AnswerTerms, RequestTerms};
 use ringkeeper_wire::codec::peer::{AckEpoch, Activate, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 use ringkeeper_wire::codec::txn;
 
@@ -122,7 +122,7 @@ impl ObserverMaster {
             }
             // A request for a lease is noted, and then forwarded like any other REVALIDATE.
             PacketKind::Revalidate => {
-                if let Some(terms) = packet.data.as_deref().and_then(Terms::of_request) {
+                if let Some(terms) = packet.data.as_deref().and_then(RequestTerms::decode) {
                     self.learners.on_lease_request(link, terms);
                 }
             }
@@ -205,7 +205,13 @@ impl ObserverMaster {
     ///
     /// `expiring` has the sessions that the leader is expiring. `None` means that there are some, but the leader could
     /// not list them.
-    pub fn grant(&mut self, link: LinkId, terms: Terms, expiring: Option<&[SessionId]>, out: &mut Vec<MasterEffect>) {
+    pub fn grant(
+        &mut self,
+        link: LinkId,
+        terms: AnswerTerms,
+        expiring: Option<&[SessionId]>,
+        out: &mut Vec<MasterEffect>,
+    ) {
         if !self.learners.has(link) {
             return;
         }
@@ -220,8 +226,8 @@ impl ObserverMaster {
             .into_iter()
             .flat_map(|sessions| queued_expiries.iter().map(|it| it.1).chain(sessions.iter().copied()));
         let is_behind_expiry = expiring.is_none_or(|sessions| !sessions.is_empty()) || !queued_expiries.is_empty();
-        let terms = Terms { is_behind_expiry, age_ms: terms.age_ms.max(queue_lag_ms), ..terms };
-        out.push(MasterEffect::Send { link, bytes: terms.answer_naming(listed_sessions).to_bytes() });
+        let terms = AnswerTerms { is_behind_expiry, age_ms: terms.age_ms.max(queue_lag_ms), ..terms };
+        out.push(MasterEffect::Send { link, bytes: terms.packet(listed_sessions).to_bytes() });
     }
 
     /// A `sync` of this observer is answered: everything committed before it has been queued.

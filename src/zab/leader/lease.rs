@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, Zxid};
-use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::lease::{AnswerTerms, RequestTerms};
 use ringkeeper_wire::codec::peer::Packet;
 use ringkeeper_wire::codec::touches::Touches;
 use ringkeeper_wire::marks::mark;
@@ -191,7 +191,13 @@ impl Leader {
     ///
     /// The answer can therefore arrive before the commit that expires a session. The learner must not keep serving that
     /// session, so the answer lists all such sessions.
-    pub(super) fn grant_lease(&mut self, link: LinkId, request: Terms, now: Instant, out: &mut Vec<LeaderEffect>) {
+    pub(super) fn grant_lease(
+        &mut self,
+        link: LinkId,
+        request: RequestTerms,
+        now: Instant,
+        out: &mut Vec<LeaderEffect>,
+    ) {
         self.learners.on_lease_request(link, request);
         let Some(learner) = self.learners.get(link) else { return };
         // The learner counts its lease from the time of its request, and it was following us then. If we two are a
@@ -220,7 +226,7 @@ impl Leader {
         if request.asks_to_lead {
             self.lease.leadership_requester = Some(server);
         }
-        let terms = Terms {
+        let terms = AnswerTerms {
             age_ms,
             is_mixed: self.is_mixed(),
             is_behind_expiry,
@@ -231,10 +237,9 @@ impl Leader {
             takes_back: true,
             evicts: true,
             shares_touches: self.lease.relays_touches,
-            ..Terms::default()
         };
         let expiring = self.lease.expiries.range(first..).map(|(_, session)| *session);
-        out.push(MasterEffect::Send { link, bytes: terms.answer_naming(expiring).to_bytes() }.into());
+        out.push(MasterEffect::Send { link, bytes: terms.packet(expiring).to_bytes() }.into());
     }
 
     /// Answers a learner's REVALIDATE for a client that has reconnected. The reconnection was just logged as the last

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ringkeeper_wire::base::{Instant, LinkId};
-use ringkeeper_wire::codec::lease::{TREE_COMPARED, Terms};
+use ringkeeper_wire::codec::lease::{RequestTerms, TREE_COMPARED};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::codec::succession;
 use ringkeeper_wire::codec::touches::{TOUCHES, Touches};
@@ -101,10 +101,10 @@ impl Leader {
                 learner.ping_timer.on_pong(learner.rounds_answered, now);
                 self.renew_lease();
             }
-            // A lease request is a REVALIDATE with extra fields (`Terms`). If it comes from an Apache server, that
+            // A lease request is a REVALIDATE with extra fields. If it comes from an Apache server, that
             // server is an observer master that only forwards an observer's request. It gets no lease.
             PacketKind::Revalidate if learner.is_ringkeeper => {
-                if let Some(terms) = packet.data.as_deref().and_then(Terms::of_request) {
+                if let Some(terms) = packet.data.as_deref().and_then(RequestTerms::decode) {
                     self.grant_lease(link, terms, now, out);
                     return Ok(());
                 }

@@ -9,7 +9,7 @@
 //! Between ACKEPOCH and the ACK of NEWLEADER, the learner sends only a notice that NEWLEADER asks for. Before that ACK,
 //! it makes the synchronized transactions durable, and then currentEpoch (ZOOKEEPER-3911, 4643, 4646, 4685).
 //!
-//! A lease is requested and granted with a REVALIDATE for `SessionId::NONE`, whose extra fields are the [`Terms`]. The
+//! A lease is requested and granted with a REVALIDATE for `SessionId::NONE`, whose extra fields are the terms. The
 //! learner sends the leader one summary of its touches. The leader then relays touches to a learner that votes, so that
 //! session timeouts survive an election (`sessions/touch_record.rs`).
 //!
@@ -28,7 +28,7 @@ use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::Reader;
-use ringkeeper_wire::codec::lease::{DURABLE, SECRET_NOTICE, TREE_COMPARED, Terms};
+use ringkeeper_wire::codec::lease::{AnswerTerms, DURABLE, RequestTerms, SECRET_NOTICE, TREE_COMPARED};
 use ringkeeper_wire::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
     Revalidated, encode_touches,
@@ -223,7 +223,7 @@ pub struct Learner {
     /// - `None`: no answer has come yet.
     /// - `Some(None)`: the answer had no terms, so the leader does not support leases.
     /// - `Some(Some(terms))`: a lease was granted.
-    last_lease_terms: Option<Option<Terms>>,
+    last_lease_terms: Option<Option<AnswerTerms>>,
     /// Received records of which client made each transaction, until the caller takes them. `None` until requested.
     writer_notes: Option<Vec<u8>>,
     /// Touches that the leader has relayed, until the caller takes them. `None` until this server has sent its own.
@@ -488,7 +488,7 @@ impl Learner {
                 let Revalidated { session, valid } = Revalidated::decode(data)?;
                 if session == SessionId::NONE {
                     // The answer to a lease request.
-                    self.last_lease_terms = Some(Terms::of_answer(data));
+                    self.last_lease_terms = Some(AnswerTerms::decode(data));
                     self.lease_answers.truncate(LEASE_ANSWERS_MAX - 1);
                     self.lease_answers.push_back(packet.data.clone().unwrap_or_default());
                 } else if packet.zxid > Zxid::ZERO {
@@ -686,8 +686,8 @@ impl Learner {
     }
 
     /// Requests a lease. [`LearnerEffect::Revalidated`] for [`SessionId::NONE`] reports the answer.
-    pub fn ask_for_lease(&self, terms: Terms, out: &mut Vec<LearnerEffect>) {
-        self.send(&terms.request(), out);
+    pub fn ask_for_lease(&self, terms: RequestTerms, out: &mut Vec<LearnerEffect>) {
+        self.send(&terms.packet(), out);
     }
 
     /// Sends a notice about the session secret. Only a leader that has asked for notices understands it.
@@ -737,8 +737,10 @@ impl Learner {
     /// `None` means that some sessions are ending, but the leader could not list them.
     pub fn take_expiring(&mut self) -> Option<Vec<SessionId>> {
         let answer = self.lease_answers.pop_front().unwrap_or_default();
-        match Terms::of_answer(&answer) {
-            Some(terms) if terms.is_behind_expiry => Some(Terms::expiring_in(&answer)).filter(|all| !all.is_empty()),
+        match AnswerTerms::decode(&answer) {
+            Some(terms) if terms.is_behind_expiry => {
+                Some(AnswerTerms::expiring_in(&answer)).filter(|all| !all.is_empty())
+            }
             _ => Some(Vec::new()),
         }
     }
@@ -749,7 +751,7 @@ impl Learner {
     }
 
     /// The terms of the last lease that was granted.
-    pub fn terms(&self) -> Option<Terms> {
+    pub fn terms(&self) -> Option<AnswerTerms> {
         self.last_lease_terms.flatten()
     }
 

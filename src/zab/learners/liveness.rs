@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, limits};
-use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::lease::RequestTerms;
 use ringkeeper_wire::marks::mark;
 
 use super::link::effects_of;
@@ -26,7 +26,7 @@ pub(crate) struct Reports {
     /// The learner has reported all activity of its clients up to this time.
     reported_until: Instant,
     /// The fields of its last lease request. `None` if it has never sent one.
-    pub(super) terms: Option<Terms>,
+    pub(super) terms: Option<RequestTerms>,
     has_ponged_without_lease: bool,
 }
 
@@ -41,7 +41,7 @@ impl Reports {
     /// The learner's `ringkeeper.leaderPriority`, or 0 if it reaches fewer `voters` than this leader does.
     pub(crate) fn priority(&self, voters: usize) -> u8 {
         let reaches_enough_voters =
-            |terms: &Terms| usize::from(terms.reached_voters) >= voters || !mark("a priority needs reach");
+            |terms: &RequestTerms| usize::from(terms.reached_voters) >= voters || !mark("a priority needs reach");
         self.terms.filter(|terms| terms.priority > 0).filter(reaches_enough_voters).map_or(0, |terms| terms.priority)
     }
 
@@ -123,15 +123,10 @@ impl Learners {
         }
     }
 
-    pub(crate) fn on_lease_request(&mut self, link: LinkId, terms: Terms) {
+    pub(crate) fn on_lease_request(&mut self, link: LinkId, terms: RequestTerms) {
         let Some(LearnerLink { reports, .. }) = self.links.get_mut(&link) else { return };
         reports.reported_until = reports.reported_until.max(self.clock.now().minus_ms(terms.age_ms));
         reports.terms = Some(terms);
-    }
-
-    /// Grants a lease. The answer is sent after all data in the link's queue.
-    pub fn grant<E: From<MasterEffect>>(&mut self, link: LinkId, terms: Terms, out: &mut Vec<E>) {
-        self.send(link, &terms.answer(), out);
     }
 
     /// Called before a lease is sent ahead of the data in the link's queue. All commits up to `queued_zxid` have been

@@ -1,11 +1,11 @@
 //! Tracks which of ringkeeper's protocol extensions each other member supports. An ensemble may mix Apache ZooKeeper
-//! and ringkeeper. Members learn each other's ability from the [`Terms`] of lease requests and their
+//! and ringkeeper. Members learn each other's ability from the terms of lease requests and their
 //! answers.
 
 use std::collections::BTreeMap;
 
 use ringkeeper_wire::base::ServerId;
-use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::lease::{AnswerTerms, RequestTerms};
 
 /// The protocol extensions that a peer is known to support. Each ability includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -23,15 +23,15 @@ pub enum Ability {
 
 impl Ability {
     /// A learner's ability, from the flags in its lease request.
-    pub(crate) fn of_learner(terms: Terms) -> Ability {
+    pub(crate) fn of_learner(terms: RequestTerms) -> Ability {
         if terms.has_keeper_writes && terms.shares_touches { Ability::Full } else { Ability::Leases }
     }
 
     /// A leader's ability, from the flags in its answer. Apache answers without terms.
-    pub(crate) fn of_leader(terms: Option<Terms>) -> Ability {
+    pub(crate) fn of_leader(terms: Option<AnswerTerms>) -> Ability {
         match terms {
             None => Ability::PlainZab,
-            Some(Terms { logs_moves: true, takes_back: true, .. }) => Ability::Full,
+            Some(AnswerTerms { logs_moves: true, takes_back: true, .. }) => Ability::Full,
             Some(_) => Ability::Leases,
         }
     }
@@ -63,7 +63,7 @@ impl Peers {
     }
 
     /// Updates the whole ensemble's abilities from the terms of a leader's lease.
-    pub fn on_lease(&mut self, terms: Option<Terms>, voters: impl Iterator<Item = ServerId>) {
+    pub fn on_lease(&mut self, terms: Option<AnswerTerms>, voters: impl Iterator<Item = ServerId>) {
         // `is_mixed`: a member without leases may be serving clients.
         self.are_all_leased = terms.is_some_and(|terms| !terms.is_mixed);
         // The leader sets this flag only if every voter is `Full`. Otherwise it is unknown which voters are not.

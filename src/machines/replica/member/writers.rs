@@ -10,7 +10,7 @@ use ringkeeper_zab::{Learner, Learners};
 use super::events::Context;
 use super::learner::following::Following;
 
-/// Requests the notes after a lease was granted. A lease without `Terms` comes from Apache or an old release, which
+/// Requests the notes after a lease was granted. A lease without terms comes from Apache or an old release, which
 /// have no notes.
 pub(super) fn subscribe_to_authors(learner: &mut Learner, cx: &mut Context<'_>) {
     // `OwnClients` means that no notes have arrived from the leader yet.

@@ -3,7 +3,7 @@
 
 use ringkeeper_state::mail::{Connect, Lease, Service, SurveyKind, ToShard};
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, SessionId};
-use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::lease::{AnswerTerms, RequestTerms};
 use ringkeeper_wire::codec::peer::{Forwarded, Packet, PacketKind, Revalidate, Revalidated};
 use ringkeeper_wire::codec::txn;
 use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
@@ -40,7 +40,7 @@ fn apaches_answer(session: SessionId) -> Packet {
 
 #[test]
 fn a_lease_counts_from_the_request_whoever_answers() {
-    let ours = Terms { age_ms: 30, ..Terms::default() }.answer();
+    let ours = AnswerTerms { age_ms: 30, ..AnswerTerms::default() }.packet([]);
     for (answer, age_ms) in [(apaches_answer(SessionId::NONE), 0), (ours, 30)] {
         let mut rig = Rig::new(member());
         rig.ms = 1_000;
@@ -99,7 +99,7 @@ fn lead_an_observer(last_packet: &Packet) -> (Rig, LinkId) {
 #[test]
 fn a_session_outlives_the_time_for_which_its_silent_member_may_serve_it() {
     let pong = Packet::with(PacketKind::Ping, Zxid(ONE), Bytes::new());
-    let request = Terms::default().request();
+    let request = RequestTerms::default().packet();
     // The leader drops a silent observer after syncLimit. An Apache observer needs another syncLimit to notice.
     for (last_packet, serves_ms) in [(request, 1_000), (pong, 2 * SYNC_TICKS * TICK_MS)] {
         let (mut rig, _) = lead_an_observer(&last_packet);
@@ -112,7 +112,7 @@ fn a_session_outlives_the_time_for_which_its_silent_member_may_serve_it() {
 
 #[test]
 fn a_leader_says_not_valid_behind_the_commit() {
-    let (mut rig, link) = lead_an_observer(&Terms::default().request());
+    let (mut rig, link) = lead_an_observer(&RequestTerms::default().packet());
     rig.landing = Some(Vec::new());
     let close = Forwarded { session: SessionId(77), cxid: Xid(1), op: -11, body: Bytes::new() };
     rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, close.encode()));
@@ -140,7 +140,7 @@ fn a_follower_shows_only_what_is_on_its_disk_and_says_when_that_stalls() {
     assert_eq!(shown(&mut rig), (Some(Zxid(ONE + 1)), None));
     for _ in 0..25 {
         pass(&mut rig, 50);
-        rig.receive(link, &Terms::default().answer());
+        rig.receive(link, &AnswerTerms::default().packet([]));
     }
     assert_eq!(
         (rig.replica.service(), shown(&mut rig).1),
@@ -152,14 +152,14 @@ fn a_follower_shows_only_what_is_on_its_disk_and_says_when_that_stalls() {
 
 #[test]
 fn a_member_that_is_silent_now_and_then_does_not_keep_a_dead_session_alive() {
-    let (mut rig, link) = lead_an_observer(&Terms::default().request());
+    let (mut rig, link) = lead_an_observer(&RequestTerms::default().packet());
     pass(&mut rig, 1_500);
     let open =
         Forwarded { session: SessionId(78), cxid: Xid(0), op: -10, body: 2_000i32.to_be_bytes().to_vec().into() };
     rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, open.encode()));
     for _ in 0..5 {
         pass(&mut rig, 500);
-        rig.receive(link, &Terms::default().request());
+        rig.receive(link, &RequestTerms::default().packet());
     }
     pass(&mut rig, 100);
     assert_eq!(rig.replica.live_sessions(), []);
@@ -167,7 +167,7 @@ fn a_member_that_is_silent_now_and_then_does_not_keep_a_dead_session_alive() {
 
 #[test]
 fn a_lease_is_renewed_while_a_sync_waits_for_the_disk() {
-    let (mut rig, link) = lead_an_observer(&Terms::default().request());
+    let (mut rig, link) = lead_an_observer(&RequestTerms::default().packet());
     pass(&mut rig, 50);
     rig.landing = Some(Vec::new());
     for (op, body) in [(-11, Vec::new()), (9, b"\0\0\0\x01/".to_vec())] {
@@ -175,11 +175,17 @@ fn a_lease_is_renewed_while_a_sync_waits_for_the_disk() {
         rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, request.encode()));
     }
     rig.sent_raw(link);
-    rig.receive(link, &Terms::default().request());
+    rig.receive(link, &RequestTerms::default().packet());
     assert_eq!(
         rig.sent(link),
-        [Terms { logs_moves: true, has_keeper_writes: true, takes_back: true, evicts: true, ..Terms::default() }
-            .answer()]
+        [AnswerTerms {
+            logs_moves: true,
+            has_keeper_writes: true,
+            takes_back: true,
+            evicts: true,
+            ..AnswerTerms::default()
+        }
+        .packet([])]
     );
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringkeeper_state::journal::{DiskEffect, Rewound};
 use ringkeeper_wire::base::{ConnId, LinkId, PeerAddress, ServerId, SessionId, WallMs, Xid};
-use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::lease::RequestTerms;
 use ringkeeper_wire::codec::peer::{AckEpoch, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 use ringkeeper_wire::codec::peer_stream::cut;
 use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
@@ -53,7 +53,7 @@ pub(super) fn opening(zxid: Zxid, session: SessionId) -> Bytes {
 }
 
 pub(super) fn is_lease_request(packet: &Packet) -> bool {
-    packet.data.as_deref().and_then(Terms::of_request).is_some_and(|terms| terms.request() == *packet)
+    packet.data.as_deref().and_then(RequestTerms::decode).is_some_and(|terms| terms.packet() == *packet)
 }
 
 pub(super) fn kinds(packets: &[Packet]) -> Vec<(PacketKind, i64)> {

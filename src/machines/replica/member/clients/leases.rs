@@ -24,7 +24,7 @@
 //!   touch right after second 10. A confirmation at second 13 then counts as second 11. The cap does not apply under a
 //!   leader that has not relayed any touches yet.
 //!
-//! A lease request carries the age of the reported touches in its `Terms`. The leader's answer carries the age of
+//! A lease request carries the age of the reported touches in its terms. The leader's answer carries the age of
 //! `led`.
 //!
 //! Both times of a lease are taken before the lease request is sent, so a delayed answer cannot extend a lease.
@@ -33,7 +33,7 @@ use std::collections::VecDeque;
 
 use ringkeeper_state::mail::{AnswerKind, Lease, Service, ToShard};
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, ShardId, limits};
-use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::lease::{AnswerTerms, RequestTerms};
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
@@ -185,7 +185,7 @@ impl Leases {
         let observers = following.observers();
         let own_age_ms = now.millis_since(self.all_reported_through());
         let observers_age_ms = observers.map_or(0, |observers| observers.oldest_report_ms());
-        let terms = Terms {
+        let terms = RequestTerms {
             age_ms: own_age_ms.max(observers_age_ms),
             is_mixed: observers.is_some_and(|observers| observers.are_mixed()),
             identity,
@@ -201,7 +201,6 @@ impl Leases {
             keeps_tls_ports: observers.is_none_or(|observers| observers.dropping_tls_ports().is_none())
                 && mark("a learner is newer than 0.8.0"),
             asks_to_lead: std::mem::take(&mut following.lease_requests.asks_to_lead),
-            ..Terms::default()
         };
         following.lease_requests.unanswered.push_back(LeaseRequest {
             sent_at: now,
@@ -230,7 +229,8 @@ impl Leases {
         ensemble.voting.on_answer(following.source(), cx.now.mono.micros_since(sent_at));
         // Apache's answer has no terms. It counts as a fresh confirmation by a quorum, which is safe because the next
         // leader waits for as long as a deposed Apache leader may answer.
-        let terms = following.learner.terms().unwrap_or(Terms { age_ms: 0, is_mixed: true, ..Terms::default() });
+        let terms =
+            following.learner.terms().unwrap_or(AnswerTerms { age_ms: 0, is_mixed: true, ..AnswerTerms::default() });
         let is_apache = following.learner.leader_ability() == Ability::PlainZab;
         let is_via_master = following.source() != ensemble.voting.leader();
         if let Some(link) = observer
@@ -268,7 +268,7 @@ impl Leases {
 
     /// The leader has acknowledged the touches up to `through` (one time per shard), which were sent at `asked_at`.
     /// Queues them until a later quorum confirmation proves that a quorum has them too (rule L3).
-    fn await_quorum(&mut self, through: &[Instant], terms: Terms, asked_at: Instant, now: Instant) {
+    fn await_quorum(&mut self, through: &[Instant], terms: AnswerTerms, asked_at: Instant, now: Instant) {
         // Some leaders, such as Apache, do not relay touches. The next leader will then restart all session timeouts,
         // so the cap of rule L3 is not needed. To lift the cap, replace the queue with a report that counts as
         // confirmed already.
