@@ -145,7 +145,7 @@ impl ObserverMaster {
         if !self.learners.try_claim_id(link, info.server, packet, out)? {
             return Ok(());
         }
-        self.learners.identify(link, info.server, LearnerRole { is_listed, votes: false, observes: true })?;
+        self.learners.identify(link, info.server, LearnerRole::Observer { is_listed })?;
         self.learners.send_leader_info(link, self.epoch, out);
         Ok(())
     }

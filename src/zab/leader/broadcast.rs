@@ -23,7 +23,7 @@ impl Leader {
             self.outstanding.push_back(Outstanding { zxid, record });
         }
         let packets = encode(&mut self.packets, PacketKind::Proposal, self.outstanding.range(first..));
-        self.learners.broadcast_with(out, |link| (!link.observes).then(|| packets.clone()));
+        self.learners.broadcast_with(out, |link| (!link.role.observes()).then(|| packets.clone()));
     }
 
     /// Our own disk has everything up to `durable`: that is this server's acknowledgement.
@@ -43,7 +43,7 @@ impl Leader {
         // be a request of theirs, and the learner must see it before resending requests. So update the zxid.
         learner.held_requests_zxid = learner.held_requests_zxid.and(Some(self.last_proposed));
         learner.stage = LinkStage::Syncing;
-        if !learner.observes {
+        if !learner.role.observes() {
             let missing: Vec<Bytes> = self
                 .outstanding
                 .iter()
@@ -101,7 +101,7 @@ impl Leader {
         if let Some(through) = self.oracle.permitted_zxid() {
             return through;
         }
-        let followers = self.learners.iter().filter(|(_, link)| link.votes && link.stage >= LinkStage::Acked);
+        let followers = self.learners.iter().filter(|(_, link)| link.role.votes() && link.stage >= LinkStage::Acked);
         let mut acks: Vec<(Zxid, _)> = followers.map(|(_, link)| (link.acked, link.server)).collect();
         acks.push((self.own_durable_zxid, self.me));
         acks.sort_unstable();
@@ -122,7 +122,7 @@ impl Leader {
             let (mut commit, mut inform) = (None, None);
             let mut packets = |kind| encode(&mut self.packets, kind, self.outstanding.range(from..to));
             self.learners.broadcast_with(out, |link| {
-                let packets = match link.observes {
+                let packets = match link.role.observes() {
                     // The learner's synchronization already contained this commit.
                     _ if zxid <= link.synced_through => return None,
                     true => inform.get_or_insert_with(|| packets(PacketKind::Inform)),

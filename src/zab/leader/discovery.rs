@@ -7,7 +7,7 @@ use ringkeeper_wire::codec::stamp::{HOLDS_CLIENTS, Stamp};
 use ringkeeper_wire::marks::mark;
 
 use super::{Abdication, EPOCH_MAX, Leader, LeaderEffect, LeaderStage};
-use crate::learners::{LearnerFault, LearnerRole, LinkStage, MasterEffect};
+use crate::learners::{LearnerFault, LearnerRole, LinkStage, MasterEffect, PromiseTimer};
 
 /// How far a voter's acceptedEpoch may be above that of the elected server. More is a mistake or an attack, because so
 /// many elections do not fail in a row. A few such jumps would use up all epochs, and no member could ever start again.
@@ -43,8 +43,13 @@ impl Leader {
         if !self.learners.try_claim_id(link, info.server, packet, out)? {
             return Ok(());
         }
-        let observes = packet.kind == PacketKind::ObserverInfo;
-        self.learners.identify(link, info.server, LearnerRole { is_listed, votes, observes })?;
+        let role = match (packet.kind == PacketKind::ObserverInfo, votes) {
+            (false, true) => LearnerRole::Voter,
+            (false, false) => LearnerRole::NonVoter { is_listed },
+            (true, true) => LearnerRole::VotingObserver,
+            (true, false) => LearnerRole::Observer { is_listed },
+        };
+        self.learners.identify(link, info.server, role)?;
         if let (Some(learner), Some(data)) = (self.learners.get_mut(link), &packet.data) {
             // A ringkeeper learner appends its stamp, and a flag if it kept its clients while it reconnected.
             // Any proposal so far may be a request of those clients, so remember the last zxid.
@@ -143,12 +148,12 @@ impl Leader {
             // A non-voting follower waits until a quorum has promised the epoch. No leader raises its epoch for a
             // non-voter, so promising an epoch that then fails could lock the follower out.
             if self.stage <= LeaderStage::Acking
-                && self.learners.get(link).is_some_and(|learner| !learner.votes && !learner.observes)
+                && self.learners.get(link).is_some_and(|learner| matches!(learner.role, LearnerRole::NonVoter { .. }))
                 && mark("a follower without a vote promises after the quorum")
             {
                 continue;
             }
-            self.learners.get_mut(link).into_iter().for_each(|learner| learner.leader_info_sent_at = now);
+            self.learners.get_mut(link).into_iter().for_each(|learner| learner.promise = PromiseTimer::AskedAt(now));
             self.learners.send_leader_info(link, self.epoch, out);
         }
     }
@@ -166,7 +171,9 @@ impl Leader {
     /// Whether a quorum of other voters stored their promises in less than half of `own_ms`, the time that our disk
     /// needs. If so, another server would be a better leader.
     pub fn has_faster_quorum(&self, own_ms: u64) -> bool {
-        let faster = || self.learners.iter().filter(|(_, link)| link.promise_ms.is_some_and(|ms| ms < own_ms / 2));
+        let faster = || {
+            self.learners.iter().filter(|(_, link)| matches!(link.promise, PromiseTimer::TookMs(ms) if ms < own_ms / 2))
+        };
         self.views.active.has_quorum_of(|id| faster().any(|(_, link)| link.server == id))
     }
 
@@ -183,22 +190,26 @@ impl Leader {
         let has_promised_before = current == AckEpoch::PROMISED_BEFORE;
         let Some(learner) = self.learners.get_mut(link) else { return Ok(()) };
         learner.last_zxid = packet.zxid;
-        learner.promise_ms = Some(now.millis_since(learner.leader_info_sent_at));
+        if let PromiseTimer::AskedAt(at) = learner.promise {
+            learner.promise = PromiseTimer::TookMs(now.millis_since(at));
+        }
         learner.stage = LinkStage::Promised;
         // A learner that connects as an observer may already be a voter in the next view. Unlike a follower, it joins
         // even if it has promised a later epoch. So without a fresh promise it must not count in a quorum.
-        learner.votes &= !(learner.observes && has_promised_before);
+        if learner.role == LearnerRole::VotingObserver && has_promised_before {
+            learner.role = LearnerRole::Observer { is_listed: true };
+        }
         // A learner that had already promised this epoch may have promised it to another leader, so it does not count.
         // Nor does a voter without data (`Zxid::NONE`).
         if !has_promised_before {
             if (Epoch(current.into()), packet.zxid) > (self.start.current, self.start.last)
                 && self.stage < LeaderStage::Established
             {
-                let voter_ahead = learner.votes.then_some(learner.server);
+                let voter_ahead = learner.role.votes().then_some(learner.server);
                 self.on_learner_ahead(voter_ahead, out);
                 return Err(LearnerFault::LogAheadOfLeader);
             }
-            if packet.zxid != Zxid::NONE && learner.votes {
+            if packet.zxid != Zxid::NONE && learner.role.votes() {
                 let server = learner.server;
                 self.promised.insert(server);
             }
@@ -277,8 +288,10 @@ impl Leader {
         for link in self.learners.links_in_stage(LinkStage::Acked) {
             // An observer that has kept its clients resends their unanswered requests after UPTODATE. It sees only
             // commits, so it would repeat a write that is still a proposal. Wait until those proposals are committed.
-            let awaited_zxid =
-                self.learners.get(link).and_then(|learner| learner.held_requests_zxid.filter(|_| learner.observes));
+            let awaited_zxid = self
+                .learners
+                .get(link)
+                .and_then(|learner| learner.held_requests_zxid.filter(|_| learner.role.observes()));
             if !(awaited_zxid > Some(self.last_committed) && mark("an observer waits for its own writes")) {
                 self.learners.send_up_to_date(link, out);
             }

@@ -30,7 +30,7 @@ pub(crate) fn reply_delay_us(round_trip_us: u64, own_disk_us: u64, slowest_disk_
 impl Leader {
     /// Whether this learner commits on DURABLE, and may do so because it forms a quorum with the leader.
     pub(super) fn commits_early(&self, link: &LearnerLink) -> bool {
-        link.votes && link.reports.commits_early() && self.is_quorum(Some(link.server), |_| false)
+        link.role.votes() && link.reports.commits_early() && self.is_quorum(Some(link.server), |_| false)
     }
 
     /// Sends this leader's last durable zxid to the followers, if a round trip to one of them takes at least

@@ -202,7 +202,7 @@ impl Leader {
         let Some(learner) = self.learners.get(link) else { return };
         // The learner counts its lease from the time of its request, and it was following us then. If we two are a
         // quorum, as with three voters, the request itself is a confirmation of age 0.
-        let makes_quorum = self.is_quorum(learner.votes.then_some(learner.server), |_| false);
+        let makes_quorum = self.is_quorum(learner.role.votes().then_some(learner.server), |_| false);
         let age_ms = if makes_quorum { 0 } else { now.micros_since(self.lease.quorum_confirmed_at).div_ceil(1000) };
         // `last_queued_expiry` is the last expiry whose commit was queued for the link. `last_sent_expiry` is the last
         // that has also left the queue. If the queue lags by more than syncLimit, `queue_lag_ms` is that lag, so that a
@@ -304,7 +304,7 @@ impl Leader {
             // Keep waiting: the quorum may come back.
         } else if self.has_oracle() {
             // The oracle decides only while the other voter is disconnected, so drop its link.
-            let silent = self.learners.iter().find(|(_, link)| link.votes && link.stage == LinkStage::Live);
+            let silent = self.learners.iter().find(|(_, link)| link.role.votes() && link.stage == LinkStage::Live);
             if let Some((link, _)) = silent {
                 self.learners.drop_for_fault(link, LearnerFault::SilentWithOracle, out);
             }

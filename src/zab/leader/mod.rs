@@ -356,7 +356,10 @@ impl Leader {
     /// acknowledged every proposal.
     pub fn is_done(&self, by_all: bool) -> bool {
         let has_acked_all = |link: &LearnerLink| {
-            link.stage != LinkStage::Live || !link.votes || link.observes || link.acked >= self.last_proposed
+            link.stage != LinkStage::Live
+                || !link.role.votes()
+                || link.role.observes()
+                || link.acked >= self.last_proposed
         };
         self.outstanding.is_empty()
             && !self.has_syncs()
@@ -450,7 +453,7 @@ impl Leader {
 
     /// Whether this server and the selected voters are a quorum.
     fn has_quorum_with(&self, is_selected: impl Fn(&LearnerLink) -> bool) -> bool {
-        let voters = self.learners.iter().filter(|(_, link)| link.votes && is_selected(link));
+        let voters = self.learners.iter().filter(|(_, link)| link.role.votes() && is_selected(link));
         self.has_quorum(&voters.map(|(_, link)| link.server).chain([self.me]).collect())
     }
 }

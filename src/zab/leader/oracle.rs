@@ -59,7 +59,8 @@ impl Leader {
 
     /// Whether the other voter is not connected, so that the oracle decides.
     pub(super) fn oracle_decides_commits(&self) -> bool {
-        self.has_oracle() && !self.learners.iter().any(|(_, link)| link.votes && link.stage >= LinkStage::Syncing)
+        self.has_oracle()
+            && !self.learners.iter().any(|(_, link)| link.role.votes() && link.stage >= LinkStage::Syncing)
     }
 
     /// Asks the oracle if there can be no quorum.
@@ -72,7 +73,7 @@ impl Leader {
     /// Whether serving clients depends on the oracle. Unlike `oracle_decides_commits`, this stays true while the other
     /// voter synchronizes, because that voter answers no pings yet.
     pub(super) fn oracle_decides_lease(&self) -> bool {
-        let follows = |(_, link): (_, &LearnerLink)| link.votes && link.stage == LinkStage::Live;
+        let follows = |(_, link): (_, &LearnerLink)| link.role.votes() && link.stage == LinkStage::Live;
         self.is_established() && self.has_oracle() && !self.learners.iter().any(follows)
     }
 

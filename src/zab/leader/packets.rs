@@ -83,13 +83,16 @@ impl Leader {
             // Every learner answers, but only a voter could take over with a better tree.
             TREE_COMPARED => {
                 let answer = packet.data.unwrap_or_default();
-                out.extend(learner.votes.then_some(LeaderEffect::TreeCompared { voter: learner.server, answer }));
+                out.extend(
+                    learner.role.votes().then_some(LeaderEffect::TreeCompared { voter: learner.server, answer }),
+                );
                 return Ok(());
             }
             // The learner's table of each session's last activity.
             TOUCHES if learner.stage == LinkStage::Live => {
                 let summary = Touches::decode(packet.data.as_deref().unwrap_or_default())?;
-                learner.takes_relays |= summary.end.is_some() && (learner.votes || mark("a later voter gets relays"));
+                learner.takes_relays |=
+                    summary.end.is_some() && (learner.role.votes() || mark("a later voter gets relays"));
                 if self.views.lists(learner.server) {
                     self.summaries.push((learner.server, summary));
                 }
@@ -153,7 +156,7 @@ impl Leader {
         let (now, sync_ms) = (self.learners.now(), self.learners.timing().sync_ms);
         let mut lagging = Vec::new();
         for (link, learner) in self.learners.iter_mut() {
-            if learner.stage != LinkStage::Live || learner.observes {
+            if learner.stage != LinkStage::Live || learner.role.observes() {
                 continue;
             }
             // Only one proposal is timed for each follower. When it is acknowledged, timing restarts with the newest

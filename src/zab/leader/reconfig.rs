@@ -28,9 +28,9 @@ impl Leader {
                     id == self.me || self.learners.iter().any(|(_, it)| it.server == id && is_there(it))
                 })
             };
-            has_quorum_with(&|link| !link.observes)
+            has_quorum_with(&|link| !link.role.observes())
                 && has_quorum_with(&|link| self.learners.is_in_sync(link))
-                && !has_quorum_with(&|link| !link.observes && self.learners.is_in_sync(link))
+                && !has_quorum_with(&|link| !link.role.observes() && self.learners.is_in_sync(link))
         })
     }
 
@@ -53,7 +53,7 @@ impl Leader {
         self.learners
             .iter()
             .map(|(_, link)| link)
-            .filter(|link| !link.observes && self.learners.is_responsive(link) && self.learners.is_in_sync(link))
+            .filter(|link| !link.role.observes() && self.learners.is_responsive(link) && self.learners.is_in_sync(link))
     }
 
     /// From now on every decision needs a quorum in `next`, too. Its version is the zxid that commits it.
@@ -68,7 +68,7 @@ impl Leader {
         let Outstanding { zxid, record } = proposal;
         let designated = self.next_view_leader();
         self.learners.broadcast_with(out, |link| {
-            let packet = Activate::packet(zxid, designated, link.observes.then_some(&record));
+            let packet = Activate::packet(zxid, designated, link.role.observes().then_some(&record));
             // Skip a learner whose synchronization had this commit. The commit stays behind earlier sync answers.
             if zxid > link.synced_through { link.syncs.pass_or_hold_commit(zxid, packet.to_bytes()) } else { None }
         });

@@ -17,7 +17,7 @@ impl Leader {
     /// The synchronized voters that run ringkeeper, with their links. The leader can test their quorum ports, because
     /// ringkeeper listens there even as a follower. Apache does not.
     pub fn ringkeeper_voters(&self) -> impl Iterator<Item = (LinkId, ServerId)> {
-        let follows = |link: &LearnerLink| link.stage == LinkStage::Live && link.is_ringkeeper && link.votes;
+        let follows = |link: &LearnerLink| link.stage == LinkStage::Live && link.is_ringkeeper && link.role.votes();
         self.learners.iter().filter(move |(_, link)| follows(link)).map(|(id, link)| (id, link.server))
     }
 
@@ -41,7 +41,7 @@ impl Leader {
         if self.views.next.is_some() {
             return Err("the list of servers is being changed; try again".to_owned());
         }
-        let ringkeeper_followers = || self.followers().filter(|link| link.is_ringkeeper && link.votes);
+        let ringkeeper_followers = || self.followers().filter(|link| link.is_ringkeeper && link.role.votes());
         if !view.has_quorum_of(|id| id == self.me || ringkeeper_followers().any(|link| link.server == id)) {
             return Err("too few ringkeeper voters follow: a handover needs a quorum without Apache ZooKeeper members"
                 .to_owned());
@@ -82,7 +82,7 @@ impl Leader {
 
     /// The follower's `ringkeeper.leaderPriority`, or 0 if it reaches fewer voters than this leader does.
     fn priority_of(&self, link: &LearnerLink) -> u8 {
-        link.reports.priority(self.followers().filter(|it| it.votes).count())
+        link.reports.priority(self.followers().filter(|it| it.role.votes()).count())
     }
 
     /// Updates `last_out_of_sync_at` of each learner that is out of sync now.

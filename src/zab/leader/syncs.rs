@@ -77,7 +77,7 @@ impl Leader {
         for asker in askers {
             let Some(learner) = self.learners.get_mut(asker) else { continue };
             let mut queue = std::mem::take(&mut learner.syncs);
-            let voter = learner.votes.then_some(learner.server);
+            let voter = learner.role.votes().then_some(learner.server);
             while let Some(bytes) = queue.next(self.last_committed, |round| self.has_quorum_answered(round, voter)) {
                 self.learners.feed(asker, bytes, out);
             }
@@ -122,8 +122,9 @@ impl Leader {
 
     /// Whether this server, `asker`, and the selected voters form a quorum.
     pub(super) fn is_quorum(&self, asker: Option<ServerId>, is_selected: impl Fn(&LearnerLink) -> bool) -> bool {
-        let is_counted =
-            |id: ServerId| self.learners.iter().any(|(_, link)| link.server == id && link.votes && is_selected(link));
+        let is_counted = |id: ServerId| {
+            self.learners.iter().any(|(_, link)| link.server == id && link.role.votes() && is_selected(link))
+        };
         self.views.has_quorum_of(|id| id == self.me || asker == Some(id) || is_counted(id))
     }
 }

@@ -156,7 +156,7 @@ impl Learners {
 
     /// Whether the journal must be kept, because a learner may soon resume its synchronization from it.
     pub fn need_journal(&self) -> bool {
-        !self.resuming.is_empty() || self.links.values().any(|it| it.is_catching_up && !it.is_unlisted)
+        !self.resuming.is_empty() || self.links.values().any(|it| it.is_catching_up && !it.role.is_unlisted())
     }
 
     /// Drops the learners that use too much memory:
@@ -170,11 +170,12 @@ impl Learners {
         // All followers' queues share the same PROPOSAL buffers, and all observers' queues the same INFORM buffers. So
         // the memory in use is the longest follower queue plus the longest observer queue. Observers get what the
         // followers leave, but at least a quarter of the limit.
-        let follower_queue_bytes = self.links.values().filter(|it| !it.observes).map(queued_bytes).max().unwrap_or(0);
+        let follower_queue_bytes =
+            self.links.values().filter(|it| !it.role.observes()).map(queued_bytes).max().unwrap_or(0);
         let observer_bytes_max = queue_bytes_max.saturating_sub(follower_queue_bytes).max(queue_bytes_max / 4);
         let overflows = |learner: &LearnerLink| {
             queued_bytes(learner) > queue_bytes_max && mark("a link's queue fits the memory")
-                || learner.observes
+                || learner.role.observes()
                     && (observer_bytes_max + 1..=queue_bytes_max).contains(&queued_bytes(learner))
                     && mark("observers get the memory that followers leave")
         };
@@ -186,7 +187,7 @@ impl Learners {
                 && matches!(learner.backlog, Some(Backlog { source: SyncSource::Snapshot { .. }, .. }))
         };
         let with_old_trees = self.iter().filter(|(_, learner)| keeps_old_tree(learner));
-        let ranked = BTreeSet::from_iter(with_old_trees.map(|(link, learner)| (!learner.votes, link)));
+        let ranked = BTreeSet::from_iter(with_old_trees.map(|(link, learner)| (!learner.role.votes(), link)));
         for (_, link) in ranked.into_iter().skip(old_trees_max).filter(|_| mark("old trees fit the memory")) {
             self.drop_for_fault(link, LearnerFault::TooManySlowSnapshots, out);
         }

@@ -41,7 +41,7 @@ impl Learners {
         let now = self.clock.now();
         let other = self.iter().find(|(id, other)| {
             // Observers without an id of their own may share a placeholder id.
-            let is_anonymous = server == OBSERVER_ID || server.0 < 0 && other.is_unlisted;
+            let is_anonymous = server == OBSERVER_ID || server.0 < 0 && other.role.is_unlisted();
             *id != link && other.server == server && !is_anonymous && other.stage > LinkStage::Unidentified
         });
         let timing = self.limits.timing;

@@ -64,6 +64,46 @@ impl LinkStage {
     }
 }
 
+/// What a learner counts for, and which packets it gets. A learner is *listed* if it is in the active or the proposed
+/// list of servers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LearnerRole {
+    Voter,
+    /// It follows without a vote, or is not identified yet.
+    NonVoter {
+        is_listed: bool,
+    },
+    Observer {
+        is_listed: bool,
+    },
+    /// It has connected as an observer, but one of the lists makes it a voter.
+    VotingObserver,
+}
+
+impl LearnerRole {
+    /// No other learner counts in any quorum.
+    pub(crate) fn votes(self) -> bool {
+        matches!(self, LearnerRole::Voter | LearnerRole::VotingObserver)
+    }
+
+    /// The learner sent OBSERVERINFO, so it gets INFORM instead of PROPOSAL and COMMIT.
+    pub(crate) fn observes(self) -> bool {
+        matches!(self, LearnerRole::Observer { .. } | LearnerRole::VotingObserver)
+    }
+
+    pub(super) fn is_unlisted(self) -> bool {
+        matches!(self, LearnerRole::NonVoter { is_listed: false } | LearnerRole::Observer { is_listed: false })
+    }
+}
+
+/// Measures the time from a leader's LEADERINFO to the learner's ACKEPOCH, which shows how fast the learner's disk is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PromiseTimer {
+    Unasked,
+    AskedAt(Instant),
+    TookMs(u64),
+}
+
 /// Packet counts of one link, for the operator. A whole synchronization counts as one packet, and so does a buffer that
 /// holds several packets for a follower.
 #[derive(Clone, Copy, Debug, Default)]
@@ -79,12 +119,7 @@ pub struct Traffic {
 pub(crate) struct LearnerLink {
     /// The id from the learner's first packet. -1 while the stage is `Unidentified`.
     pub server: ServerId,
-    /// The learner is in neither the active nor the proposed list of servers.
-    pub(super) is_unlisted: bool,
-    /// The learner is a voter. No other learner counts in any quorum. Never true if it is unlisted or unidentified.
-    pub votes: bool,
-    /// The learner sent OBSERVERINFO, so it gets INFORM instead of PROPOSAL and COMMIT.
-    pub observes: bool,
+    pub role: LearnerRole,
     /// The learner's ACK of UPTODATE showed that it runs ringkeeper, so it supports handovers (`codec::succession`).
     pub is_ringkeeper: bool,
     /// It has sent its summary of touches. A learner ignores the relays that come earlier.
@@ -94,10 +129,7 @@ pub(crate) struct LearnerLink {
     /// Set if the learner kept its clients while it reconnected. Proposals up to this zxid may be requests of those
     /// clients, so the learner must see them before it resends unanswered requests.
     pub held_requests_zxid: Option<Zxid>,
-    /// When it was sent LEADERINFO.
-    pub leader_info_sent_at: Instant,
-    /// The time from LEADERINFO to its ACKEPOCH, which shows how fast its disk is. `None` before ACKEPOCH.
-    pub promise_ms: Option<u64>,
+    pub promise: PromiseTimer,
     /// Moves forward, except that it returns to `Promised` if a synchronization from the journal is cancelled.
     pub stage: LinkStage,
     pub(super) from: IpAddr,
@@ -172,15 +204,12 @@ impl LearnerLink {
     pub(super) fn new(from: IpAddr, now: Instant) -> LearnerLink {
         LearnerLink {
             server: ServerId(-1),
-            is_unlisted: false,
-            votes: false,
-            observes: false,
+            role: LearnerRole::NonVoter { is_listed: true },
             is_ringkeeper: false,
             takes_relays: false,
             is_stamped: false,
             held_requests_zxid: None,
-            leader_info_sent_at: now,
-            promise_ms: None,
+            promise: PromiseTimer::Unasked,
             stage: LinkStage::Unidentified,
             from,
             connected_at: now,
@@ -240,7 +269,7 @@ impl LearnerLink {
     /// Whether the commits from `first` on may be sent to this learner in one buffer: it needs all of them, and no sync
     /// answer belongs between them. An observer's packets are counted one by one, so they are never joined.
     pub(crate) fn accepts_commit_batch(&self, first: Zxid) -> bool {
-        !self.gets_broadcast() || (!self.observes && self.synced_through < first && self.syncs.is_empty())
+        !self.gets_broadcast() || (!self.role.observes() && self.synced_through < first && self.syncs.is_empty())
     }
 
     /// Sends `bytes`, or queues them behind earlier data. Returns false if the queue is full and the link must be

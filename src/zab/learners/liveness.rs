@@ -93,7 +93,7 @@ impl Learners {
 
     /// What each synchronized voter has acknowledged.
     pub fn acknowledged(&self) -> impl Iterator<Item = (ServerId, Zxid)> {
-        self.links.values().filter(|it| it.votes && it.stage == LinkStage::Live).map(|it| (it.server, it.acked))
+        self.links.values().filter(|it| it.role.votes() && it.stage == LinkStage::Live).map(|it| (it.server, it.acked))
     }
 
     /// Starts tracking a newly synchronized learner. A learner without leases closes all its clients before it
@@ -105,7 +105,7 @@ impl Learners {
         for ended in self
             .ended
             .iter_mut()
-            .filter(|ended| ended.is_plain_zab && ended.server == learner.server && !learner.is_unlisted)
+            .filter(|ended| ended.is_plain_zab && ended.server == learner.server && !learner.role.is_unlisted())
         {
             ended.serves_until = ended.serves_until.min(self.clock.now());
         }
@@ -159,7 +159,9 @@ impl Learners {
     /// Sends the relays that are due, and returns whether there were any. If relays are delaying a voter's pings, that
     /// voter instead gets a notice that its relays are paused.
     pub fn relay_touches(&mut self, record: &mut TouchRecord, now: Instant, out: &mut Vec<MasterEffect>) -> bool {
-        self.iter().filter(|(_, link)| link.votes && link.takes_relays).for_each(|(link, _)| record.relay_to(link));
+        self.iter()
+            .filter(|(_, link)| link.role.votes() && link.takes_relays)
+            .for_each(|(link, _)| record.relay_to(link));
         let relays = record.take_relays(|link| self.has(link), now);
         for (link, relay) in &relays {
             let mut packets = relay.to_packets();
@@ -283,7 +285,7 @@ impl Learners {
     }
 
     pub(crate) fn has_no_voter_link(&self) -> bool {
-        !self.links.values().any(|link| link.votes)
+        !self.links.values().any(|link| link.role.votes())
     }
 
     /// Whether this learner kept its clients connected while it reconnected.

@@ -27,7 +27,7 @@ use bytes::Bytes;
 pub(super) use fault::LearnerFault;
 pub use identity::LearnerIdentity;
 use link::Traffic;
-pub(super) use link::{LearnerLink, LinkStage};
+pub(super) use link::{LearnerLink, LearnerRole, LinkStage, PromiseTimer};
 use ringkeeper_state::session::AwakeClock;
 use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
 use ringkeeper_wire::codec::lease::SECRET_NOTICE;
@@ -76,15 +76,6 @@ pub enum SyncKind {
     /// DIFF, or TRUNC.
     Diff,
     Snap,
-}
-
-/// The role in which a learner has connected.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LearnerRole {
-    /// Its id is in a view.
-    pub is_listed: bool,
-    pub votes: bool,
-    pub observes: bool,
 }
 
 /// What a leader or observer master asks of its caller for its learners.
@@ -242,7 +233,7 @@ impl Learners {
     fn remove(&mut self, link: LinkId) -> Option<LearnerLink> {
         let learner = self.links.remove(&link)?;
         self.record_ended_link(link, &learner);
-        if learner.is_catching_up && learner.stage >= LinkStage::Acked && !learner.is_unlisted {
+        if learner.is_catching_up && learner.stage >= LinkStage::Acked && !learner.role.is_unlisted() {
             self.resuming.insert(learner.server, self.now());
         }
         Some(learner)
@@ -305,7 +296,7 @@ impl Learners {
         let field_bytes_max = match learner.stage {
             // A member with a higher jute.maxbuffer may forward a write that is too long for us. Read it anyway, so
             // that only that write fails, and not the whole link.
-            LinkStage::Live if !learner.is_unlisted => self.limits.field_bytes_max.max(limits::FRAME_BYTES_MAX),
+            LinkStage::Live if !learner.role.is_unlisted() => self.limits.field_bytes_max.max(limits::FRAME_BYTES_MAX),
             LinkStage::Acked | LinkStage::Live => self.limits.field_bytes_max,
             _ => HANDSHAKE_BYTES_MAX,
         };
@@ -364,14 +355,13 @@ impl Learners {
 
     /// Records the id and the role from a learner's first packet.
     pub(super) fn identify(&mut self, link: LinkId, server: ServerId, role: LearnerRole) -> Result<(), LearnerFault> {
-        let LearnerRole { is_listed, votes, observes } = role;
-        if !is_listed && self.iter().filter(|(_, learner)| learner.is_unlisted).count() >= limits::UNLISTED_LEARNERS_MAX
+        if role.is_unlisted()
+            && self.iter().filter(|(_, learner)| learner.role.is_unlisted()).count() >= limits::UNLISTED_LEARNERS_MAX
         {
             return Err(LearnerFault::TooManyUnlisted);
         }
         if let Some(learner) = self.links.get_mut(&link) {
-            (learner.server, learner.is_unlisted) = (server, !is_listed);
-            (learner.votes, learner.observes) = (votes, observes);
+            (learner.server, learner.role) = (server, role);
             learner.stage = LinkStage::Waiting;
         }
         Ok(())
@@ -382,8 +372,12 @@ impl Learners {
     pub(super) fn update_roles(&mut self, views: &Views) {
         self.recent_syncs.clear();
         for learner in self.links.values_mut().filter(|learner| learner.stage > LinkStage::Unidentified) {
-            learner.votes = views.is_voter(learner.server) && !learner.observes;
-            learner.is_unlisted = !views.lists(learner.server);
+            let is_listed = views.lists(learner.server);
+            learner.role = match learner.role {
+                role if role.observes() => LearnerRole::Observer { is_listed },
+                _ if views.is_voter(learner.server) => LearnerRole::Voter,
+                _ => LearnerRole::NonVoter { is_listed },
+            };
         }
     }
 
@@ -401,7 +395,7 @@ impl Learners {
         if let Some(learner) = self.links.get_mut(&link) {
             (learner.stage, learner.last_seen) = (LinkStage::Live, self.clock.now());
             (learner.round_at_up_to_date, learner.rounds_answered) = (self.round, self.round);
-            tracing::info!(server = %learner.server, votes = learner.votes, "learner is up to date");
+            tracing::info!(server = %learner.server, votes = learner.role.votes(), "learner is up to date");
         }
         self.begin_reports(link);
     }
@@ -423,7 +417,7 @@ impl Learners {
             SyncKind::Snap => self.limits.snap_syncs_max,
         };
         let learner = self.links.get_mut(&link)?;
-        if !learner.votes && active_count > max {
+        if !learner.role.votes() && active_count > max {
             self.drop_for_fault(link, LearnerFault::TooManySynchronizing, out);
             return None;
         }
@@ -508,7 +502,7 @@ impl Learners {
     pub(super) fn drop_silent<E: From<MasterEffect>>(&mut self, now: Instant, out: &mut Vec<E>) {
         let now = self.clock.advance(now);
         let timing = self.limits.timing;
-        debug_assert!(self.links.values().all(|it| !it.votes || !it.is_unlisted && it.stage > LinkStage::Unidentified));
+        debug_assert!(self.links.values().all(|it| !it.role.votes() || it.stage > LinkStage::Unidentified));
         debug_assert!(self.links.values().all(|it| it.round_at_up_to_date <= it.rounds_answered.min(self.round)));
         self.resuming.retain(|_, since| now.millis_since(*since) <= timing.init_ms);
         let is_silent = |learner: &LearnerLink| match learner.stage {
@@ -534,7 +528,7 @@ impl Learners {
 
     /// Each observer that gets the broadcast, with the packets and bytes that wait behind its synchronization.
     pub fn observers(&self) -> impl Iterator<Item = (LinkId, ServerId, Traffic, (usize, usize))> {
-        let observers = self.iter().filter(|(_, learner)| learner.observes && learner.gets_broadcast());
+        let observers = self.iter().filter(|(_, learner)| learner.role.observes() && learner.gets_broadcast());
         observers.map(|(link, learner)| {
             (link, learner.server, learner.traffic, learner.backlog.as_ref().map_or((0, 0), |backlog| backlog.size()))
         })
@@ -548,7 +542,7 @@ impl Learners {
     pub fn round_trips(&self) -> impl Iterator<Item = (ServerId, u64)> {
         self.links
             .values()
-            .filter(|it| !it.is_unlisted)
+            .filter(|it| !it.role.is_unlisted())
             .filter_map(|it| Some((it.server, it.ping_timer.round_trip_us()?)))
     }
 
@@ -556,8 +550,8 @@ impl Learners {
     pub fn reports(&self) -> impl Iterator<Item = LearnerReport> {
         self.links.values().filter(|link| link.stage >= LinkStage::Syncing).map(|link| LearnerReport {
             server: link.server,
-            votes: link.votes,
-            observes: link.observes,
+            votes: link.role.votes(),
+            observes: link.role.observes(),
             synced: self.is_in_sync(link),
             acked: link.acked,
         })
