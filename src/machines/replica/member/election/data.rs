@@ -4,13 +4,28 @@ use ringkeeper_wire::base::{Epoch, Zxid};
 use ringkeeper_wire::marks::mark;
 
 use super::epochs::EpochFiles;
-use super::voting::DataOrigin;
 use crate::replica::core::Core;
 use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 use crate::replica::recovery::CheckedEpochs;
 use crate::replica::{EmptyDisk, EnsembleSettings, EpochFile, Reload};
+
+/// Whether a member's data lets it vote, and so stand. A member with a vote stands while the election finds it backed
+/// (`zab/election/candidacy.rs`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Eligibility {
+    /// It has logged the data itself, or received it from a leader. Only such data is certain to include everything
+    /// that the member has acknowledged.
+    Yes,
+    /// Its disk is empty. It votes once all voters have reported empty disks (`zab/election/newcomer.rs`).
+    IfAllEmpty,
+    /// `backup restore --data-dir` has written its data. It votes once the other voters have shown that none has served
+    /// clients (`zab/election/prepared.rs`).
+    IfAllRestored,
+    /// It reports that it has no data, and can only join a leader that others have elected.
+    No,
+}
 
 pub(crate) struct DataState {
     /// acceptedEpoch and currentEpoch.
@@ -60,13 +75,17 @@ impl DataState {
             && mark("prepared data votes only with its like")
     }
 
-    pub(crate) fn origin(&self, core: &Core) -> DataOrigin {
-        if self.started_empty {
-            DataOrigin::EmptyDisk
+    /// Decides whether this member counts, both in an election and in its leader's first quorum (rule R1).
+    pub(crate) fn eligibility(&self, settings: &EnsembleSettings, core: &Core) -> Eligibility {
+        if !self.may_vote {
+            Eligibility::No
+        } else if self.started_empty {
+            // A server that is not a voter reports no data, rather than zxid 0.
+            if settings.view.is_voter(settings.me) { Eligibility::IfAllEmpty } else { Eligibility::No }
         } else if self.is_prepared(core) {
-            DataOrigin::Prepared
+            Eligibility::IfAllRestored
         } else {
-            DataOrigin::Ensemble
+            Eligibility::Yes
         }
     }
 

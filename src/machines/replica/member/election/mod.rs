@@ -84,9 +84,9 @@ impl Member {
     /// Starts an election round. Must not be called while a list of servers is being written
     /// (`awaits_server_list_write`).
     fn begin_next_round(&mut self, cx: &mut Context<'_>) {
-        let durable = if self.data.may_vote { cx.core.storage.durable() } else { None };
-        let origin = self.data.origin(cx.core);
-        self.ensemble.voting.look(durable.as_ref(), self.data.epochs.current(), origin, &self.ensemble.settings, cx);
+        let (settings, durable) = (&self.ensemble.settings, cx.core.storage.durable());
+        let eligibility = self.data.eligibility(settings, cx.core);
+        self.ensemble.voting.look(durable.as_ref(), self.data.epochs.current(), eligibility, settings, cx);
     }
 
     pub(super) fn on_mesh_effect(&mut self, effect: MeshEffect, cx: &mut Context<'_>) {

@@ -17,6 +17,7 @@ use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Election, Learners, LinkIds, Mesh, View, Views};
 
 use super::credentials::Credentials;
+use super::data::Eligibility;
 use crate::replica::member::events::Context;
 use crate::replica::{EmptyDisk, EnsembleSettings};
 
@@ -28,17 +29,6 @@ const DIGEST_MISMATCH_PAUSE_MS: u64 = 250;
 /// after a burst of `ATTEMPT_BURST` attempts, each further attempt waits for this long.
 const ATTEMPT_INTERVAL_MS: u64 = 100;
 const ATTEMPT_BURST: u64 = 20;
-
-/// Where a member's data comes from. Only `Ensemble` data is certain to include everything that the member has
-/// acknowledged.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DataOrigin {
-    /// The member has logged the data itself, or received it from a leader.
-    Ensemble,
-    EmptyDisk,
-    /// The operator has written the data with `backup restore --data-dir`.
-    Prepared,
-}
 
 pub(crate) struct Voting {
     /// The identity and key with which votes are stamped and signed.
@@ -111,25 +101,24 @@ impl Voting {
         self.took_ms
     }
 
-    /// Begins to vote. `last` proves the last zxid on disk, which is 0 for an empty disk. It is `None` if this server
-    /// has no data to vote with, as after damage.
+    /// Begins to vote. `last` proves the last zxid on disk, which is 0 for an empty disk. It is `None` if the disk
+    /// proves none.
     pub(crate) fn look(
         &mut self,
         last: Option<&Durable>,
         current: Epoch,
-        origin: DataOrigin,
+        eligibility: Eligibility,
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) {
-        let now = cx.now.mono;
+        let (now, last) = (cx.now.mono, last.filter(|_| eligibility != Eligibility::No));
         self.looking_since = now;
         self.mesh.set_looking(true);
         // Voters that all report "no data in epoch 0" start a new, empty ensemble. A server that has lost its data must
         // not help with that, so it reports at least epoch 1.
         let has_lost_data = last.is_none() && settings.empty_disk == EmptyDisk::IsNotNew;
         let current = if has_lost_data { current.max(Epoch(1)) } else { current };
-        let began_empty = origin == DataOrigin::EmptyDisk;
-        if let (Some(last), DataOrigin::Prepared) = (last, origin) {
+        if let (Some(last), Eligibility::IfAllRestored) = (last, eligibility) {
             tracing::info!(
                 "the data is prepared from a backup: this server votes only once all other voters have answered, \
                  and none has served clients. To start without a voter, see `ringkeeper help disaster`. \
@@ -137,7 +126,7 @@ impl Voting {
             );
             let is_declared_new = settings.empty_disk == EmptyDisk::IsNew;
             cx.steps.election(|out| self.election.look_as_prepared(last, is_declared_new, now, out));
-        } else if last.is_some() && began_empty && settings.view.is_voter(settings.me) {
+        } else if last.is_some() && eligibility == Eligibility::IfAllEmpty {
             tracing::info!(
                 "the disk is empty: this server may have lost its data, so it votes only if all voters report empty \
                  disks. If it is joining an existing ensemble, do nothing: it copies the leader's data. Only to start \
@@ -146,9 +135,7 @@ impl Voting {
             );
             cx.steps.election(|out| self.election.look_as_newcomer(now, out));
         } else {
-            // A server that began empty gets here if it is not a voter. It reports no data, rather than zxid 0.
-            let votes_with = if began_empty { None } else { last };
-            cx.steps.election(|out| self.election.look(votes_with, current.0, now, out));
+            cx.steps.election(|out| self.election.look(last, current.0, now, out));
         }
         self.check_former_leader(cx);
     }

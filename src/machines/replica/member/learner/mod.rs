@@ -36,8 +36,8 @@ use self::following::Following;
 use super::Member;
 use super::clients::leases::LEASE_REQUEST;
 use super::election::LeaderChoice;
+use super::election::data::Eligibility;
 use super::election::epochs::EpochFiles;
-use super::election::voting::DataOrigin;
 use super::epoch_change::homes::take_session_homes;
 use super::events::Context;
 use super::handlers::{FollowHandler, LivenessHandler};
@@ -86,8 +86,12 @@ impl Member {
         // reports no data (`Zxid::NONE`), so that the leader does not count it for a quorum. The exception is that the
         // election let it vote, as when all voters are empty or all were restored.
         let has_voted = self.ensemble.voting.election().has_vote() && settings.view.is_voter(settings.me);
-        let is_data_trusted = self.data.origin(cx.core) == DataOrigin::Ensemble || has_voted;
-        let has_votable_data = self.data.may_vote && disputed.is_none() && is_data_trusted;
+        let has_votable_data = disputed.is_none()
+            && match self.data.eligibility(settings, cx.core) {
+                Eligibility::Yes => true,
+                Eligibility::IfAllEmpty | Eligibility::IfAllRestored => has_voted,
+                Eligibility::No => false,
+            };
         let summary = Summary {
             accepted: self.data.epochs.accepted().0,
             current: self.data.epochs.current().0,
