@@ -23,7 +23,7 @@ use crate::{Control, Failure};
 /// How often the replica is asked whether the session has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How often the request is repeated, in case a change of leader has lost it (`zab/sessions.md`, rule V4).
+/// How often the request is repeated, in case a change of leader has lost it (`zab/sessions.md`, rule X4).
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]

@@ -229,6 +229,38 @@ fn every_fact_that_is_cited_is_written_down() {
     assert!(count > 100, "{count} citations were found");
 }
 
+/// The rules that a text cites: "rules O2, L7 and E1 to E6" has O2, L7, E1 and E6.
+fn cited_rules(text: &str) -> Vec<&str> {
+    let is_id = |id: &&str| id.starts_with(|c: char| c.is_ascii_uppercase()) && id[1..].parse::<u8>().is_ok();
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !["", "and", "or", "to"].contains(word));
+    let words = Vec::from_iter(words);
+    let lists = words.split(|word| ["rule", "rules", "Rule", "Rules"].contains(word)).skip(1);
+    lists.flat_map(|list| list.iter().copied().take_while(is_id)).collect()
+}
+
+#[test]
+fn every_rule_has_its_own_id_and_every_cited_rule_exists() {
+    let pages = ["zab/elections.md", "zab/links.md", "zab/sessions.md"];
+    let mut rules = BTreeSet::new();
+    for page in pages {
+        let text = fs::read_to_string(src().join(page)).unwrap();
+        let titles = text.lines().filter_map(|line| Some(line.strip_prefix("- **")?.split_once(".**")?.0));
+        for id in titles.filter(|title| title.ends_with(|c: char| c.is_ascii_digit())) {
+            assert!(rules.insert(id.to_owned()), "{page} defines rule {id} again");
+        }
+    }
+    let pages = pages.into_iter().chain(["ARCHITECTURE.md", "zab/quorum.md", "sim/invariants.md"]);
+    let mut count = 0;
+    for path in [src(), src().join("../tests")].iter().flat_map(|it| sources(it)).chain(pages.map(|it| src().join(it)))
+    {
+        for id in cited_rules(&fs::read_to_string(&path).unwrap()) {
+            count += 1;
+            assert!(rules.contains(id), "{} cites rule {id}, which does not exist", path.display());
+        }
+    }
+    assert!(count > 100, "{count} citations were found");
+}
+
 #[test]
 fn every_source_file_that_is_cited_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -194,7 +194,7 @@ impl<M: Machine> Cluster<M> {
             self.ground_truth.commits.upgrading.insert(entry.header.session.0);
             self.expiry.on_upgrade(entry.header.session.0, leader);
         }
-        // A restore evicts the holders of ephemeral znodes, and ends the sessions that ask for one meanwhile (rule V6).
+        // A restore evicts the holders of ephemeral znodes, and ends the sessions that ask for one meanwhile (rule X6).
         if matches!(&entry.txn, Txn::CloseSession { .. })
             && self.members[leader].server.as_ref().is_some_and(|server| server.restoring.is_some())
         {

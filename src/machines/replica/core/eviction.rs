@@ -1,4 +1,4 @@
-//! Ends sessions for the operator without giving a lock two holders (`zab/sessions.md`, rules V1 to V6).
+//! Ends sessions for the operator without giving a lock two holders (`zab/sessions.md`, rules X1 to X6).
 //!
 //! A server cannot know whether a client has seen its connection close. So a session that owns ephemeral znodes is only
 //! *evicted*: its connection is closed, and it gets no new one. The session then expires like any other, which happens

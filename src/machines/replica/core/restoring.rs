@@ -65,7 +65,7 @@ impl Core {
         out.mail.extend((0..self.settings.shard_count).map(|shard| (ShardId(shard), ToShard::Serve(self.service()))));
     }
 
-    /// Rule V6: evicts the holders that a restore waits for. Returns true when the last of them has expired.
+    /// Rule X6: evicts the holders that a restore waits for. Returns true when the last of them has expired.
     pub(crate) fn await_holders(&mut self, now: Now, mut on_evicted: impl FnMut(SessionId, Zxid)) -> bool {
         let Restore::Evicting(_, deadline) = self.restore else { return false };
         if self.holders().next().is_none() {
@@ -86,7 +86,7 @@ impl Core {
         false
     }
 
-    /// Rule V6: if this request would make its session a holder, ends the session and returns true. The restore would
+    /// Rule X6: if this request would make its session a holder, ends the session and returns true. The restore would
     /// otherwise have to wait for it too. An error alone would let the session's later writes overtake this one.
     #[cold]
     pub(super) fn turn_away_new_holder(&mut self, submit: &Submit, now: Now) -> bool {

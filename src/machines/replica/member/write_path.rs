@@ -363,7 +363,7 @@ impl FollowHandler<'_> {
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
                 *answer = self.on_session_moved(header, cx.core).or(answer.take());
             }
-            // Rule V4: the leader has evicted the session.
+            // Rule X4: the leader has evicted the session.
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionExpired.code() => {
                 cx.core.note_eviction(header.session, zxid, EvictedFor::Operator(None));
             }

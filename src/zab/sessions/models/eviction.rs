@@ -20,13 +20,13 @@ enum Rule {
     RaiseIsLogged,
     /// T2: a client is granted no timeout above the committed one.
     GrantWaitsForRaise,
-    /// V1: the operator's request does not end the session. Only expiry does.
+    /// X1: the operator's request does not end the session. Only expiry does.
     EndsByExpiry,
-    /// V2: the client's member closes the connection.
+    /// X2: the client's member closes the connection.
     ClosesConnection,
-    /// V3: the leader grants no handshake of an evicted session.
+    /// X3: the leader grants no handshake of an evicted session.
     RefusesHandshakes,
-    /// V4: the next leader finds the eviction in its log.
+    /// X4: the next leader finds the eviction in its log.
     EvictionIsLogged,
 }
 

@@ -145,7 +145,7 @@ impl Member {
                 end_as_leader(session, by, end_at, leader, cx);
             }
             (Ending::Begun { ephemerals }, Role::Following(following)) => {
-                // Rule V5. The leader's first lease shows what it supports.
+                // Rule X5. The leader's first lease shows what it supports.
                 let learner = &mut following.learner;
                 if *ephemerals > 0 && end_at == EndAt::Expiry && !learner.terms().is_some_and(|terms| terms.evicts) {
                     let is_known = learner.leader_ability() != Ability::Unknown;

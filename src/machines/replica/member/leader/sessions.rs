@@ -41,7 +41,7 @@ impl LeadHandler<'_> {
             return cx.core.connect(connect, cx.now);
         }
         if cx.core.sessions.is_evicted(session) {
-            return cx.core.answer_after_commit(origin, AnswerKind::Hangup); // Rule V3.
+            return cx.core.answer_after_commit(origin, AnswerKind::Hangup); // Rule X3.
         }
         let is_alive = cx.core.sessions.table.renew(session, cx.core.sessions.clock.now(), timeout_ms);
         if !is_alive {
@@ -69,7 +69,7 @@ impl LeadHandler<'_> {
     pub(crate) fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
         core.telemetry.metrics.count(Counter::RevalidateCount);
-        // Rule V3: a learner that still has the session takes a refusal as a reason to close the connection.
+        // Rule X3: a learner that still has the session takes a refusal as a reason to close the connection.
         let valid = !core.sessions.is_evicted(session)
             && core.sessions.table.renew(session, core.sessions.clock.now(), timeout_ms);
         if valid {
