@@ -31,7 +31,7 @@
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 
-pub mod card;
+pub mod signed_hosts;
 mod committed_log;
 pub mod detector;
 mod election;

@@ -14,7 +14,7 @@
 //! DNS records change, so a connection from an unknown address waits while a helper thread looks all names up again.
 //! Each name is looked up at most once a second. Outgoing connections use the same cached addresses.
 //!
-//! A server can also announce its hosts in a card. There, an entry with `ADDRESS_PREFIX` is the sender's current
+//! A server can also announce signed hosts. There, an entry with `ADDRESS_PREFIX` is the sender's current
 //! address and not a host.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,7 +24,7 @@ use ipnet::IpNet;
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_wire::base::{Instant, PeerAddress, ServerId};
 use ringkeeper_zab::Member;
-use ringkeeper_zab::card::ADDRESS_PREFIX;
+use ringkeeper_zab::signed_hosts::ADDRESS_PREFIX;
 
 use super::resolve::{LookupFor, Resolver};
 use super::routes;

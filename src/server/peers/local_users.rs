@@ -162,7 +162,7 @@ mod tests {
     use std::io::Write;
     use std::net::TcpListener;
 
-    use ringkeeper_zab::card::testing::call;
+    use ringkeeper_zab::signed_hosts::testing::call;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 //!
 //! - It presents a certificate (`tls.rs`) or logs in by SASL (`sasl.rs`). The replica then gets the link, including the
 //!   bytes received so far.
-//! - It sends a card to the election port (`zab/card.rs`). The card's hosts are added to the allowlist, the link is
-//!   closed, and the peer reconnects.
+//! - It sends signed hosts to the election port (`zab/signed_hosts.rs`). These hosts are added to the allowlist, the
+//!   link is closed, and the peer reconnects.
 //!
 //! Until then the replica does not see the link. The duration, the bytes and the number of such links are limited.
 
@@ -13,8 +13,8 @@ use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_sys::random;
 use ringkeeper_wire::base::{Instant, LinkId, Now, limits};
 use ringkeeper_wire::codec::comments::Key;
-use ringkeeper_zab::card::{self, Shown};
 use ringkeeper_zab::link_to_evict;
+use ringkeeper_zab::signed_hosts::{self, Shown};
 
 use super::local_users::is_local;
 use super::transport::Transport;
@@ -25,10 +25,10 @@ use crate::disk::epochs::Persist;
 use crate::executor::engine::Poller;
 use crate::peers::PeerReceiver;
 
-/// How long a caller may take to show a card, which it sends at once.
-const CARD_TIMEOUT_MS: u64 = 1_000;
+/// How long a caller may take to show signed hosts, which it sends at once.
+const SIGNED_HOSTS_TIMEOUT_MS: u64 = 1_000;
 
-/// Delays closing a link without a valid card, because the peer reconnects immediately.
+/// Delays closing a link without a valid signature, because the peer reconnects immediately.
 const REJECT_DELAY_MS: u64 = 100;
 
 /// An accepted link that the replica does not know of yet.
@@ -37,7 +37,7 @@ pub(super) struct Unauthenticated {
     port: PeerPort,
     deadline: Instant,
     received: Vec<u8>,
-    /// The caller has shown no valid card, and is hung up on in a moment.
+    /// The caller has shown no valid signature, and is hung up on in a moment.
     is_rejected: bool,
 }
 
@@ -61,15 +61,18 @@ impl Peers {
         link_to_evict(others, from.ip()).into_iter().for_each(|evicted| self.refuse(evicted, now));
         let is_admitted = self.admit(link, transport, from, poller, now);
         if is_admitted {
-            let deadline =
-                now.mono.plus_ms(if self.guard.is_some() { limits::PEER_HANDSHAKE_MS } else { CARD_TIMEOUT_MS });
+            let deadline = now.mono.plus_ms(if self.guard.is_some() {
+                limits::PEER_HANDSHAKE_MS
+            } else {
+                SIGNED_HOSTS_TIMEOUT_MS
+            });
             self.unauthenticated
                 .insert(link, Unauthenticated { from, port, deadline, received: Vec::new(), is_rejected: false });
         }
         is_admitted
     }
 
-    /// The key for checking cards. Only the election port accepts cards.
+    /// The key for checking signed hosts. Only the election port accepts them.
     fn key_for(&self, port: PeerPort) -> Option<Key> {
         self.keys.as_ref().filter(|_| port == PeerPort::Election)?.stored_key
     }
@@ -92,12 +95,12 @@ impl Peers {
         let Some(incoming) = self.unauthenticated.get_mut(&link) else { return };
         incoming
             .received
-            .extend_from_slice(&bytes[..bytes.len().min(card::CALLER_BYTES_MAX - incoming.received.len())]);
+            .extend_from_slice(&bytes[..bytes.len().min(signed_hosts::CALLER_BYTES_MAX - incoming.received.len())]);
         let Unauthenticated { from, port, received, is_rejected, .. } = &self.unauthenticated[&link];
-        let is_full = received.len() == card::CALLER_BYTES_MAX;
+        let is_full = received.len() == signed_hosts::CALLER_BYTES_MAX;
         let shown = match self.key_for(*port) {
             _ if *is_rejected => Shown::Nothing,
-            Some(key) => card::shown(received, &key),
+            Some(key) => signed_hosts::shown(received, &key),
             // There is no key, so the peer must use SASL. On the election port it sends its server id before the login.
             // Keep these bytes and wait.
             None if *port == PeerPort::Election && !is_full => Shown::NotYet,
@@ -105,8 +108,9 @@ impl Peers {
         };
         match shown {
             Shown::NotYet => {}
-            // The card also names the address that this connection comes from, so that address is allowed without DNS.
-            Shown::Hosts(hosts) if hosts.contains(&card::address_entry(from.ip())) => {
+            // The signed hosts also name the address that this connection comes from, so that address is allowed
+            // without DNS.
+            Shown::Hosts(hosts) if hosts.contains(&signed_hosts::address_entry(from.ip())) => {
                 tracing::info!(
                     %from,
                     hosts = hosts.join(","),
@@ -115,7 +119,7 @@ impl Peers {
                 self.allowlist.admit_signed_address(hosts, from.ip());
                 self.drop_unauthenticated(link, now);
             }
-            // The card names new hosts. Allow them, so that the peer's next connection is checked against DNS.
+            // The signature covers new hosts. Allow them, so that the peer's next connection is checked against DNS.
             Shown::Hosts(hosts) if !self.allowlist.knows_all(&hosts) => {
                 tracing::info!(
                     %from,
@@ -126,7 +130,7 @@ impl Peers {
                 self.drop_unauthenticated(link, now);
             }
             _ if is_full => self.refuse(link, now),
-            // There is no valid card, or its hosts are known already and do not have this address.
+            // There is no valid signature, or the hosts are known already and do not have this address.
             Shown::Hosts(_) | Shown::Nothing => {
                 let incoming = self.unauthenticated.get_mut(&link).expect("found above");
                 (incoming.is_rejected, incoming.deadline) =

@@ -1,7 +1,8 @@
 //! Simulates the allowlist of peer hosts, in runs with dynamic reconfiguration.
 //!
 //! A member accepts connections from the hosts that it has admitted since its start. An unknown peer must first present
-//! a card. A legitimate member must get in even if the accepting member has an outdated list of servers (invariant 39).
+//! signed hosts. A legitimate member must get in even if the accepting member has an outdated list of servers
+//! (invariant 39).
 //!
 //! The simulated hostile peers bypass this filter, as if the operator had admitted all hosts.
 
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_machines::replica::{Lists, PeerNews, PeerPort};
 use ringkeeper_wire::base::{Epoch, LinkId, ServerId};
-use ringkeeper_zab::card::{self, Shown};
+use ringkeeper_zab::signed_hosts::{self, Shown};
 
 use super::machine::Machine;
 use super::member::Stop;
@@ -25,7 +26,7 @@ use crate::reconfig;
 #[derive(Default)]
 pub(super) struct PeerAdmission {
     hosts: BTreeSet<String>,
-    /// The bytes received so far from unknown peers, which must show a card.
+    /// The bytes received so far from unknown peers, which must show signed hosts.
     unidentified: BTreeMap<LinkId, Vec<u8>>,
 }
 
@@ -78,8 +79,8 @@ impl<M: Machine> Cluster<M> {
     ) -> bool {
         self.restart_absent_if_list_changes();
         let (key, initiator_key) = (self.members[acceptor].epochs.key, self.members[initiator].epochs.key);
-        // Servers that have never had the same leader share no key, so a card cannot work. Once the faults have ended,
-        // the operator admits the host manually, as the log advises.
+        // Servers that have never had the same leader share no key, so signed hosts cannot work. Once the faults have
+        // ended, the operator admits the host manually, as the log advises.
         if self.liveness.faults_ended() && (key.is_none() || key != initiator_key) {
             self.admit(acceptor, vec![host(initiator)]);
         }
@@ -89,7 +90,7 @@ impl<M: Machine> Cluster<M> {
         else {
             return true;
         };
-        // A card can be shown only on the election port, and only to a member with a key to verify it.
+        // Signed hosts can be shown only on the election port, and only to a member with a key to verify it.
         if port == PeerPort::Election && key.is_some() {
             admission.unidentified.insert(link, Vec::new());
         } else {
@@ -99,7 +100,8 @@ impl<M: Machine> Cluster<M> {
         false
     }
 
-    /// Handles an event on a connection whose peer must still show a card. Returns false for any other connection.
+    /// Handles an event on a connection whose peer must still show signed hosts. Returns false for any other
+    /// connection.
     pub(super) fn handle_unidentified(&mut self, member: usize, news: PeerNews<'_>) -> bool {
         let (PeerNews::Bytes { link, .. } | PeerNews::Closed { link }) = news else { return false };
         let key = self.members[member].epochs.key;
@@ -107,7 +109,7 @@ impl<M: Machine> Cluster<M> {
         let Some(mut received) = admission.unidentified.remove(&link) else { return false };
         let PeerNews::Bytes { bytes, .. } = news else { return true };
         received.extend_from_slice(bytes);
-        match card::shown(&received, &key) {
+        match signed_hosts::shown(&received, &key) {
             Shown::NotYet => {
                 admission.unidentified.insert(link, received);
                 return true;
@@ -115,7 +117,7 @@ impl<M: Machine> Cluster<M> {
             Shown::Hosts(hosts) => admission.hosts.extend(hosts),
             Shown::Nothing => {}
         }
-        // Close in either case. If the card was valid, the peer's next connection is admitted.
+        // Close in either case. If the signature was valid, the peer's next connection is admitted.
         self.close_peer(member, link);
         true
     }

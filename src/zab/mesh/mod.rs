@@ -37,8 +37,8 @@ use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion
 use ringkeeper_wire::marks::mark;
 
 use self::peer::{ElectionLink, Peer};
-use crate::card;
 use crate::detector::timers;
+use crate::signed_hosts;
 use crate::unidentified::link_to_evict;
 use crate::view::{Member, View};
 
@@ -260,9 +260,10 @@ impl Mesh {
             out.push(MeshEffect::Send { link, bytes });
             if to > self.me {
                 // A peer that has missed a reconfiguration may not know this server. It then dials back only after it
-                // has seen a card. So also send our last message, if that has a card.
-                let with_card = self.peers[&to].last_message.clone().filter(|last_message| card::is_on(last_message));
-                out.extend(with_card.map(|bytes| MeshEffect::Send { link, bytes }));
+                // has seen signed hosts. So also send our last message, if that has signed hosts.
+                let signed =
+                    self.peers[&to].last_message.clone().filter(|last_message| signed_hosts::is_on(last_message));
+                out.extend(signed.map(|bytes| MeshEffect::Send { link, bytes }));
                 self.close(link, out);
                 self.peers.get_mut(&to).expect("just found").dial_back_until = dial_back_until;
             } else {
@@ -370,8 +371,8 @@ impl Mesh {
                 Ok(Some((payload, taken))) => {
                     at += taken;
                     let own = self.identity.as_ref().map(|(own, _)| *own);
-                    // ringkeeper appends a stamp and a card. Apache sends neither.
-                    let (stamp, _card) = Stamp::of_notification(payload);
+                    // ringkeeper appends a stamp and signed hosts. Apache sends neither.
+                    let (stamp, _signed_hosts) = Stamp::of_notification(payload);
                     if let Some(theirs) = stamp.foreign_to(own) {
                         return self.reject_foreign(from, link, theirs, now, ids, out);
                     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ringkeeper_auth::tls::{ClientAuth, Settings};
 use ringkeeper_wire::base::limits;
 use ringkeeper_wire::codec::comments::Key;
-use ringkeeper_zab::card;
+use ringkeeper_zab::signed_hosts;
 
 use super::tls::{Stage, member, settings};
 use super::*;
@@ -89,16 +89,19 @@ fn is_turned_away(member: &mut Member, from: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn a_card_lets_in_the_host_on_it_and_nothing_else_does() {
+fn a_signature_lets_in_the_signed_host_and_nothing_else_does() {
     let (mut member, line) = (with_key(), format!("server.4={UNKNOWN}:1:2"));
-    let good = card::testing::call(&line, Some(&KEY));
-    let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; card::CALLER_BYTES_MAX]].concat();
-    for bytes in
-        [card::testing::call(&line, None), card::testing::call(&line, Some(&[8; 32])), endless, good[..30].to_vec()]
-    {
+    let good = signed_hosts::testing::call(&line, Some(&KEY));
+    let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; signed_hosts::CALLER_BYTES_MAX]].concat();
+    for bytes in [
+        signed_hosts::testing::call(&line, None),
+        signed_hosts::testing::call(&line, Some(&[8; 32])),
+        endless,
+        good[..30].to_vec(),
+    ] {
         is_turned_away(&mut member, UNKNOWN, &bytes);
     }
-    // A card that is replayed from another address does not admit that address.
+    // A signature that is replayed from another address does not admit that address.
     (0..2).for_each(|_| is_turned_away(&mut member, "127.66.0.2", &good));
     let _caller = call_from(UNKNOWN, member.election);
     until(&mut [&mut member], |it| is_accepted(it[0]));

@@ -1,7 +1,7 @@
 //! Keeps the credentials that show that a member belongs to this ensemble:
 //!
 //! - the ensemble identity, a random id with which each vote is stamped;
-//! - with reconfiguration, the member's card (`zab/card.rs`).
+//! - with reconfiguration, the member's signed hosts (`zab/signed_hosts.rs`).
 //!
 //! Members with different identities refuse each other, so one ensemble must never agree on two. The leader therefore
 //! introduces an identity in steps, and sends the current state to its learners with each lease:
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::codec::comments::Key;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity, Stamp};
-use ringkeeper_zab::{Leader, LearnerIdentity, Views, card};
+use ringkeeper_zab::{Leader, LearnerIdentity, Views, signed_hosts};
 
 use crate::replica::EnsembleSettings;
 
@@ -24,11 +24,11 @@ pub(crate) struct Credentials {
     identity: Option<Identity>,
     /// The id to propose if no voter has one yet. `None` if the driver does not store identities.
     fresh_id: Option<EnsembleId>,
-    /// The membership key, with which cards are signed. A leader sends it with NEWLEADER.
+    /// The membership key, with which hosts are signed. A leader sends it with NEWLEADER.
     key: Option<Key>,
     /// Random bytes to use if this server has to create the key.
     fresh_key: Option<Key>,
-    /// This server's IP address. The card includes it if the list of servers has a host name for this server.
+    /// This server's IP address. It is signed too if the list of servers has a host name for this server.
     pub own_address: Option<std::net::IpAddr>,
 }
 
@@ -108,10 +108,10 @@ impl Credentials {
         Stamp::of(self.identity).on_notification(notification).into()
     }
 
-    /// Appends the identity to a vote, and also the card if this server has the key.
+    /// Appends the identity to a vote, and also the signed hosts if this server has the key.
     pub(crate) fn stamp_and_sign(&self, notification: &[u8], settings: &EnsembleSettings) -> Bytes {
         let stamped = self.stamp(notification);
-        self.key.map(|key| card::attach(&stamped, settings.own(), self.own_address, &key)).unwrap_or(stamped)
+        self.key.map(|key| signed_hosts::attach(&stamped, settings.own(), self.own_address, &key)).unwrap_or(stamped)
     }
 }
 

@@ -303,7 +303,7 @@ impl Voting {
         cx.steps.mesh(|out| self.mesh.probe_silent_voters(&question, cx.now.mono, &mut self.link_ids, out));
     }
 
-    /// Sends a notification, with the ensemble identity and this server's card appended.
+    /// Sends a notification, with the ensemble identity and this server's signed hosts appended.
     pub(crate) fn notify(
         &mut self,
         to: ServerId,

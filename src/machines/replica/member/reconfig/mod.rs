@@ -11,7 +11,7 @@
 //! Unlike Apache, ringkeeper refuses peer connections from unknown hosts. Legitimate servers still get in:
 //!
 //! - The hosts of the active list and of the next list are admitted.
-//! - A member that is missing from this server's list sends its card.
+//! - A member that is missing from this server's list sends its signed hosts.
 //! - A member whose list is so old that it names no running server is contacted by the leader.
 //! - When a `reconfig` request needs a guest, all members admit the guest and contact it. The request waits until the
 //!   guest follows. (Apache lets such a server follow before the request.)

@@ -2,11 +2,11 @@
 //! that member has missed a reconfiguration.
 //!
 //! With reconfiguration enabled, members share a random membership key. A leader sends it to its learners as a comment
-//! in the view of NEWLEADER. A server that has the key appends a card to each notification: its own hosts, signed with
+//! in the view of NEWLEADER. A server that has the key appends its own hosts to each notification, signed with
 //! the key (HMAC-SHA256). Apache ignores both the comment and the bytes behind a notification's view.
 //!
-//! A valid card allows connections only from the hosts that it names. So a stolen card is useless from any other
-//! address. If a server is listed by host name, its card also has its current IP address, because DNS may not have that
+//! A valid signature allows connections only from the hosts that it covers. So a stolen one is useless from any other
+//! address. If a server is listed by host name, it also signs its current IP address, because DNS may not have that
 //! address yet.
 
 use std::net::IpAddr;
@@ -24,17 +24,17 @@ use crate::Member;
 
 const SIGNATURE_BYTES: usize = 32;
 
-/// The most that an unknown peer may send: a preamble, and a notification with the longest view and a card.
+/// The most that an unknown peer may send: a preamble, and a notification with the longest view and signed hosts.
 pub const CALLER_BYTES_MAX: usize = 3 * limits::VIEW_BYTES_MAX;
 
-/// The result of checking an unknown peer's card on the election port.
+/// The result of checking an unknown peer's signed hosts on the election port.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Shown {
     /// The first notification is still incomplete.
     NotYet,
-    /// The peer has no valid card.
+    /// The peer has no valid signature.
     Nothing,
-    /// The card is valid, and names these hosts.
+    /// The signature is valid, and covers these hosts.
     Hosts(Vec<String>),
 }
 
@@ -42,14 +42,14 @@ fn signature(key: &Key, hosts: &[u8]) -> Hmac<Sha256> {
     Hmac::<Sha256>::new_from_slice(key).expect("a key may have any length").chain_update(hosts)
 }
 
-/// Precedes the current address of a server, among the hosts on its card.
+/// Precedes the current address of a server, among its signed hosts.
 pub const ADDRESS_PREFIX: char = '@';
 
 pub fn address_entry(address: IpAddr) -> String {
     format!("{ADDRESS_PREFIX}{}", address.to_canonical())
 }
 
-/// Appends this server's card to a framed notification, and corrects the frame's length. `own` is this server's
+/// Appends this server's signed hosts to a framed notification, and corrects the frame's length. `own` is this server's
 /// `server.N` line, and `address` is its current IP address.
 pub fn attach(notification: &[u8], own: &Member, address: Option<IpAddr>, key: &Key) -> Bytes {
     let address = address.filter(|_| own.hosts().any(|host| host.parse::<IpAddr>().is_err())).map(address_entry);
@@ -60,23 +60,23 @@ pub fn attach(notification: &[u8], own: &Member, address: Option<IpAddr>, key: &
 }
 
 /// The signature and the hosts. In a notification, they follow the view and the stamp.
-fn parse_card(payload: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_signature(payload: &[u8]) -> Option<(&[u8], &[u8])> {
     Stamp::of_notification(payload).1.split_at_checked(SIGNATURE_BYTES)
 }
 
-/// Whether a framed notification has a card.
+/// Whether a framed notification has signed hosts.
 pub fn is_on(notification: &[u8]) -> bool {
-    notification.get(LENGTH_BYTES..).and_then(parse_card).is_some()
+    notification.get(LENGTH_BYTES..).and_then(split_signature).is_some()
 }
 
-/// Verifies the card in the bytes that a peer has sent so far. Only its first notification counts.
+/// Verifies the signature in the bytes that a peer has sent so far. Only its first notification counts.
 pub fn shown(received: &[u8], key: &Key) -> Shown {
     // A connection starts with a preamble. `cut` returns `Ok(None)` if more bytes are needed.
     let first =
         Preamble::cut(received).and_then(|preamble| preamble.map_or(Ok(None), |(_, at)| vote::cut(&received[at..])));
     match first {
         Ok(None) if received.len() < CALLER_BYTES_MAX => Shown::NotYet,
-        Ok(Some((payload, _))) => match parse_card(payload) {
+        Ok(Some((payload, _))) => match split_signature(payload) {
             Some((signature_bytes, hosts)) if signature(key, hosts).verify_slice(signature_bytes).is_ok() => {
                 Shown::Hosts(String::from_utf8_lossy(hosts).split(' ').map(str::to_owned).collect())
             }
@@ -118,7 +118,7 @@ mod tests {
     const KEY: Key = [7; 32];
 
     #[test]
-    fn a_card_names_its_hosts_once_it_is_whole() {
+    fn the_hosts_are_shown_once_the_notification_is_whole() {
         let received = call("server.4=d:1:2|[::4]:1:2", Some(&KEY));
         assert_eq!(shown(&received, &KEY), Shown::Hosts(vec!["d".into(), "::4".into()]));
         assert!((0..received.len()).all(|length| shown(&received[..length], &KEY) == Shown::NotYet));
