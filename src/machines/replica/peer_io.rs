@@ -59,7 +59,8 @@ pub enum PeerEffect {
     /// Store the lists of servers durably, in order with epoch writes, and listen on this server's addresses in them.
     /// The result is [`PeerNews::ListsWritten`]. A failure is reported as for `WriteEpoch`.
     WriteLists(Box<Lists>),
-    /// Also accept peer connections from these servers, which are all those of the current lists and the guests.
+    /// Also accept peer connections from these servers, which are all those of the current lists and the invited
+    /// voters.
     Admit { servers: Vec<ringkeeper_zab::Member> },
 }
 

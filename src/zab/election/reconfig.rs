@@ -156,17 +156,17 @@ impl Election {
     }
 
     /// Encodes this server's current vote, for sending without being asked. A leader uses it to pass the lines of its
-    /// `guests` to the other members.
-    pub fn word(&self, guests: &[Member]) -> Bytes {
+    /// `invited` to the other members.
+    pub fn word(&self, invited: &[Member]) -> Bytes {
         let Vote { leader, zxid, election_epoch, peer_epoch } = self.vote();
-        let invites = guests.iter().map(Member::to_text).collect();
+        let invites = invited.iter().map(Member::to_text).collect();
         let config = Some(VoteText { invites, ..VoteText::of_list(&self.config) });
         let (state, version) = (self.state, Notification::VERSION);
         Notification { state, leader, zxid, election_epoch, peer_epoch, version, config }.encode()
     }
 
     /// The servers that a `reconfig` waits for, as named in this notification. Empty unless the sender is our leader.
-    pub fn guests(&self, from: ServerId, notification: &Notification) -> Vec<Member> {
+    pub fn invited_voters(&self, from: ServerId, notification: &Notification) -> Vec<Member> {
         let is_leader = self.state != PeerState::Looking && from == self.elected.leader;
         let lines =
             self.differing_view_text(notification).filter(|_| is_leader).into_iter().flat_map(|text| &text.invites);

@@ -119,7 +119,7 @@ impl Member {
             following.on_notification(from, &notification, &self.ensemble, cx.now.mono);
         }
 
-        // The notification may carry a newer list of servers, or the guests of a reconfig.
+        // The notification may carry a newer list of servers, or the invited voters of a reconfig.
         let newer = self.ensemble.voting.election_mut().newer_view(from, &notification);
         if let Some(view) = newer
             && is_looking
@@ -128,8 +128,8 @@ impl Member {
             self.ensemble.activate(&view, None, cx);
             self.begin_next_round(cx);
         }
-        let guests = self.ensemble.voting.election().guests(from, &notification);
-        self.ensemble.admit_guests(guests, cx);
+        let invited = self.ensemble.voting.election().invited_voters(from, &notification);
+        self.ensemble.admit_invited_voters(invited, cx);
 
         // Ignore votes for a server of another ensemble, or for a leader whose digest differed from this member's.
         let is_ignored = is_looking && self.ensemble.voting.is_for_rejected_candidate(&notification);

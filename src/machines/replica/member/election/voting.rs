@@ -223,14 +223,14 @@ impl Voting {
     }
 
     /// Tells the election who the members are, and the mesh whom it may connect to.
-    pub(crate) fn set_views(&mut self, views: &Views, guests: &[ringkeeper_zab::Member], settings: &EnsembleSettings) {
+    pub(crate) fn set_views(&mut self, views: &Views, invited: &[ringkeeper_zab::Member], settings: &EnsembleSettings) {
         self.election.set_views(views);
         self.election.set_own_line(settings.own());
-        // Guests have no vote yet. The mesh treats them as observers.
+        // Invited voters have no vote yet. The mesh treats them as observers.
         let mut reachable = View::clone(self.election.candidates());
-        for guest in guests {
-            let as_observer = || ringkeeper_zab::Member { observer: true, ..guest.clone() };
-            reachable.members.entry(guest.id).or_insert_with(as_observer);
+        for voter in invited {
+            let as_observer = || ringkeeper_zab::Member { observer: true, ..voter.clone() };
+            reachable.members.entry(voter.id).or_insert_with(as_observer);
         }
         self.mesh.set_view(&reachable, settings.own());
     }
@@ -318,8 +318,8 @@ impl Voting {
     /// Tells these servers who leads.
     pub(crate) fn announce_leader(&mut self, to: Vec<ServerId>, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         for server in to {
-            let no_guests = [];
-            let own_vote = self.election.word(&no_guests);
+            let nobody_invited = [];
+            let own_vote = self.election.word(&nobody_invited);
             self.notify(server, &own_vote, settings, cx);
         }
     }

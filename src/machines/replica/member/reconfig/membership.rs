@@ -1,5 +1,5 @@
-//! Tracks the active list of servers and the pending next list during a reconfiguration. Also tracks the guests.
-//! `mod.rs` shows how they are admitted, and how a list becomes active.
+//! Tracks the active list of servers and the pending next list during a reconfiguration. Also tracks the invited
+//! voters. `mod.rs` shows how they are admitted, and how a list becomes active.
 //!
 //! A pending list is of one of two kinds:
 //! - A *logged* list is a transaction on `/zookeeper/config`. It is stored and truncated with the journal.
@@ -37,10 +37,11 @@ use crate::replica::{Effects, EnsembleSettings, Lists, PeerEffect};
 /// The interval at which a leader notifies absent members.
 const NOTIFY_EVERY_MS: u64 = 1_000;
 
-/// The longest time that a `reconfig` waits for its guests. It also waits at most a third of its session's timeout.
-const GUEST_WAIT_MS_MAX: u64 = 3_000;
+/// The longest time that a `reconfig` waits for its invited voters. It also waits at most a third of its session's
+/// timeout.
+const INVITATION_WAIT_MS_MAX: u64 = 3_000;
 
-/// How long members keep connecting to a guest. The limit is needed because its address may be wrong.
+/// How long members keep connecting to an invited voter. The limit is needed because its address may be wrong.
 const INVITATION_TTL_MS: u64 = 60_000;
 
 #[derive(Default)]
@@ -50,16 +51,16 @@ pub(crate) struct Membership {
     logged: Option<Arc<View>>,
     /// Set at startup, and never changed.
     foreign_list_version: Option<i64>,
-    /// The guests of the last invitation. Cleared `INVITATION_TTL_MS` after `invited_at`.
-    guests: Vec<ringkeeper_zab::Member>,
+    /// The invited voters of the last invitation. Cleared `INVITATION_TTL_MS` after `invited_at`.
+    invited: Vec<ringkeeper_zab::Member>,
     invited_at: Instant,
-    /// The one `reconfig` that waits for its guests. No later request of its session is ordered before it.
+    /// The one `reconfig` that waits for its invited voters. No later request of its session is ordered before it.
     parked: Option<Box<ParkedReconfig>>,
     /// When absent members were last notified.
     notified_at: Instant,
 }
 
-/// A `reconfig` that waits for its guests.
+/// A `reconfig` that waits for its invited voters.
 pub(crate) struct ParkedReconfig {
     pub submit: Submit,
     /// The requested list, which has no quorum yet.
@@ -169,8 +170,8 @@ impl Membership {
             return;
         }
         let views = self.views(settings);
-        voting.set_views(&views, &self.guests, settings);
-        let servers = views.iter().flat_map(|view| view.members.values()).chain(&self.guests);
+        voting.set_views(&views, &self.invited, settings);
+        let servers = views.iter().flat_map(|view| view.members.values()).chain(&self.invited);
         out.peer.push(PeerEffect::Admit { servers: servers.cloned().collect() });
     }
 
@@ -258,18 +259,18 @@ impl Membership {
     }
 }
 
-// Guests and absent members.
+// Invited voters and absent members.
 impl Membership {
-    pub(crate) fn set_guests(&mut self, guests: Vec<ringkeeper_zab::Member>, now: Instant) {
-        self.guests = guests;
+    pub(crate) fn set_invited_voters(&mut self, invited: Vec<ringkeeper_zab::Member>, now: Instant) {
+        self.invited = invited;
         self.invited_at = now;
     }
 
     /// Returns whether an invitation has ended just now.
-    pub(crate) fn expire_guests(&mut self, now: Instant) -> bool {
-        let is_over = !self.guests.is_empty() && now.millis_since(self.invited_at) > INVITATION_TTL_MS;
+    pub(crate) fn expire_invited_voters(&mut self, now: Instant) -> bool {
+        let is_over = !self.invited.is_empty() && now.millis_since(self.invited_at) > INVITATION_TTL_MS;
         if is_over {
-            self.guests.clear();
+            self.invited.clear();
         }
         is_over
     }
@@ -281,7 +282,7 @@ impl Membership {
         if self.parked.is_some() {
             return false;
         }
-        let until = cx.now.mono.plus_ms((timeout_ms as u64 / 3).min(GUEST_WAIT_MS_MAX));
+        let until = cx.now.mono.plus_ms((timeout_ms as u64 / 3).min(INVITATION_WAIT_MS_MAX));
         self.parked = Some(Box::new(ParkedReconfig { submit: submit.clone(), next, epoch, until }));
         true
     }
@@ -333,7 +334,7 @@ impl Membership {
 }
 
 /// The voters of `next` that have a host which is not in the `active` list.
-pub(crate) fn guests_of(next: &View, active: &View) -> Vec<ringkeeper_zab::Member> {
+pub(crate) fn voters_to_invite(next: &View, active: &View) -> Vec<ringkeeper_zab::Member> {
     let is_listed = |host: &str| active.members.values().flat_map(ringkeeper_zab::Member::hosts).any(|it| it == host);
     next.members.values().filter(|member| !member.observer && !member.hosts().all(is_listed)).cloned().collect()
 }

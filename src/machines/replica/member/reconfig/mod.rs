@@ -13,8 +13,8 @@
 //! - The hosts of the active list and of the next list are admitted.
 //! - A member that is missing from this server's list sends its signed hosts.
 //! - A member whose list is so old that it names no running server is contacted by the leader.
-//! - When a `reconfig` request needs a guest, all members admit the guest and contact it. The request waits until the
-//!   guest follows. (Apache lets such a server follow before the request.)
+//! - When a `reconfig` request needs a voter on a new host, the leader invites it. All members admit it and contact it.
+//!   The request waits until the invited voter follows. (Apache lets such a server follow before the request.)
 //!
 //! Source: ZK: QuorumPeer.processReconfig, ZKDatabase.initConfigInZKDatabase (quorum 14; parity ZN-33).
 
@@ -118,19 +118,19 @@ impl Ensemble {
         self.announce_members(cx.out);
     }
 
-    /// Admits the guests, and tells them who leads, because they may have stopped asking for the leader.
-    pub(crate) fn admit_guests(&mut self, guests: Vec<ringkeeper_zab::Member>, cx: &mut Context<'_>) {
-        if guests.is_empty() {
+    /// Admits the invited voters, and tells them who leads, because they may have stopped asking for the leader.
+    pub(crate) fn admit_invited_voters(&mut self, invited: Vec<ringkeeper_zab::Member>, cx: &mut Context<'_>) {
+        if invited.is_empty() {
             return;
         }
-        let ids = guests.iter().map(|guest| guest.id).collect();
-        self.membership.set_guests(guests, cx.now.mono);
+        let ids = invited.iter().map(|voter| voter.id).collect();
+        self.membership.set_invited_voters(invited, cx.now.mono);
         self.announce_members(cx.out);
         self.voting.announce_leader(ids, &self.settings, cx);
     }
 
     pub(crate) fn tick_membership(&mut self, role: &Role, cx: &mut Context<'_>) {
-        if self.membership.expire_guests(cx.now.mono) {
+        if self.membership.expire_invited_voters(cx.now.mono) {
             self.announce_members(cx.out);
         }
         let absent = self.membership.take_servers_to_notify(role, self.voting.mesh(), &self.settings, cx.now.mono);

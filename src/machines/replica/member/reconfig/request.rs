@@ -1,5 +1,5 @@
-//! Orders or refuses a client's `reconfig` on the leader. If the new list has no quorum without its guests, the request
-//! is *parked* until they follow. The members admit a guest only when it is invited (`mod.rs`).
+//! Orders or refuses a client's `reconfig` on the leader. If the new list has no quorum without its voters on new
+//! hosts, the request is *parked* until they follow. The members admit a new voter only when it is invited (`mod.rs`).
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ringkeeper_wire::codec::request::ReconfigRequest;
 use ringkeeper_wire::codec::{Reader, request};
 use ringkeeper_zab::View;
 
-use super::membership::{ParkedReconfig, guests_of};
+use super::membership::{ParkedReconfig, voters_to_invite};
 use crate::replica::member::Member;
 use crate::replica::member::events::Context;
 use crate::replica::member::handlers::LeadHandler;
@@ -59,7 +59,7 @@ impl LeadHandler<'_> {
         let has_quorum = self.leader.has_quorum_in(&next);
         let txn = match prep.reconfig(next.to_text()) {
             Ok(_) if !has_quorum => return Outcome::LacksQuorum(next),
-            // The request is refused anyway, as by an ACL, so no guest is invited. It also lacks a quorum, and Apache
+            // The request is refused anyway, as by an ACL, so nobody is invited. It also lacks a quorum, and Apache
             // reports that error first.
             Err(_) if !has_quorum => Err(ErrorCode::NewConfigNoQuorum),
             Err(code) => Err(code),
@@ -80,17 +80,17 @@ impl LeadHandler<'_> {
         Outcome::Answered
     }
 
-    /// A valid `reconfig` has no quorum in `next`. Invites the guests, if any. Returns whether the request waits for
-    /// them.
+    /// A valid `reconfig` has no quorum in `next`. Invites the new voters, if any. Returns whether the request waits
+    /// for them.
     fn invite(&mut self, submit: &Submit, next: View, cx: &mut Context<'_>) -> bool {
-        let guests = guests_of(&next, &self.ensemble.settings.view);
-        if guests.is_empty() {
+        let invited = voters_to_invite(&next, &self.ensemble.settings.view);
+        if invited.is_empty() {
             return false;
         }
-        // The invitation is this server's vote, with the guests' addresses attached.
-        let invitation = self.ensemble.voting.election().word(&guests);
+        // The invitation is this server's vote, with the invited voters' addresses attached.
+        let invitation = self.ensemble.voting.election().word(&invited);
         self.ensemble.notify_voters(&invitation, cx);
-        self.ensemble.admit_guests(guests, cx);
+        self.ensemble.admit_invited_voters(invited, cx);
         self.ensemble.membership.park(submit, next, Epoch(self.leader.epoch()), cx)
     }
 
@@ -127,7 +127,7 @@ impl LeadHandler<'_> {
 }
 
 impl Member {
-    /// Orders the `reconfig` that waits, once its guests follow or it can wait no longer.
+    /// Orders the `reconfig` that waits, once its invited voters follow or it can wait no longer.
     pub(in super::super) fn order_parked_reconfig_when_due(&mut self, cx: &mut Context<'_>) {
         let Some(parked) = self.ensemble.membership.parked() else { return };
         let lacks_quorum = matches!(&self.role, Role::Leading(leader) if !leader.has_quorum_in(&parked.next));
