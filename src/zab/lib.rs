@@ -31,7 +31,6 @@
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 
-pub mod signed_hosts;
 mod committed_log;
 pub mod detector;
 mod election;
@@ -41,6 +40,7 @@ mod learners;
 mod mesh;
 mod observer_master;
 pub mod sessions;
+pub mod signed_hosts;
 mod unidentified;
 mod view;
 

@@ -16,7 +16,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use ringkeeper_wire::base::limits;
 use ringkeeper_wire::codec::comments::Key;
 use ringkeeper_wire::codec::frame::LENGTH_BYTES;
-use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_wire::codec::identity::IdentityTrailer;
 use ringkeeper_wire::codec::vote::{self, Preamble};
 use sha2::Sha256;
 
@@ -59,9 +59,9 @@ pub fn attach(notification: &[u8], own: &Member, address: Option<IpAddr>, key: &
     [&(payload.len() as u32).to_be_bytes()[..], &payload].concat().into()
 }
 
-/// The signature and the hosts. In a notification, they follow the view and the stamp.
+/// The signature and the hosts. In a notification, they follow the view and the trailer.
 fn split_signature(payload: &[u8]) -> Option<(&[u8], &[u8])> {
-    Stamp::of_notification(payload).1.split_at_checked(SIGNATURE_BYTES)
+    IdentityTrailer::of_notification(payload).1.split_at_checked(SIGNATURE_BYTES)
 }
 
 /// Whether a framed notification has signed hosts.

@@ -55,8 +55,8 @@ use ringkeeper_state::session::{Secret, SecretBytes};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::comments::Key;
+use ringkeeper_wire::codec::identity::{EnsembleId, Identity};
 use ringkeeper_wire::codec::request;
-use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 pub use settings::{ApacheLimits, ReaperSettings, Settings, SnapshotSettings};
 
 /// The error when a standalone server is asked for something that only members do.

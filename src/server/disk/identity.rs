@@ -15,7 +15,7 @@ use std::{fs, io};
 use ringkeeper_machines::replica::{Booted, Replica};
 use ringkeeper_state::journal::JournalProgress;
 use ringkeeper_sys::{durable, random};
-use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+use ringkeeper_wire::codec::identity::{EnsembleId, Identity};
 
 use super::advice::error_with_advice;
 use super::files::DataDirs;

@@ -36,7 +36,7 @@ use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::is_same_directory;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::codec::epoch_ends::EpochEnds;
-use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::codec::identity::Identity;
 use ringkeeper_wire::codec::trust::Trust;
 
 use super::advice::error_with_advice;

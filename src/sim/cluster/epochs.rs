@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use ringkeeper_machines::replica::{EpochFile, Lists, PeerNews};
 use ringkeeper_state::journal::JournalProgress;
 use ringkeeper_wire::codec::comments::Key;
-use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::codec::identity::Identity;
 
 use crate::failure::{Failure, violation};
 use crate::rng::Rng;

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use ringkeeper_state::journal::{DiskEffect, JournalProgress};
-use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+use ringkeeper_wire::codec::identity::{EnsembleId, Identity};
 
 use super::Sabotage;
 use super::epochs::EpochFiles;

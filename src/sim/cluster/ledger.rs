@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use ringkeeper_wire::base::{Epoch, Zxid};
-use ringkeeper_wire::codec::stamp::EnsembleId;
+use ringkeeper_wire::codec::identity::EnsembleId;
 use ringkeeper_wire::codec::txn;
 
 use super::quorum::QuorumRule;

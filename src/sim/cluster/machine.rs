@@ -13,7 +13,7 @@ use ringkeeper_state::mail::{SurveyKind, ToReplica};
 use ringkeeper_state::room::Room;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Now, ServerId, Zxid};
-use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+use ringkeeper_wire::codec::identity::{EnsembleId, Identity};
 
 use super::epochs::EpochFiles;
 use crate::disk::{Disk, Media};

@@ -16,7 +16,7 @@ use ringkeeper_state::mail::Changes;
 use ringkeeper_state::snapshot::SnapshotHead;
 use ringkeeper_sys::{clock, layout};
 use ringkeeper_wire::base::{SessionId, SplitMix64, WallMs, Xid, Zxid, path};
-use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+use ringkeeper_wire::codec::identity::{EnsembleId, Identity};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 
 use super::contents::Contents;

@@ -12,8 +12,8 @@
 //! Each flag is one byte. The fields are in the order of their struct, and a request's second flag is unused. An answer
 //! cannot get a sixth flag, because readers expect session ids directly after the fifth.
 
+use super::identity::{Identity, IdentityTrailer};
 use super::peer::{Packet, PacketKind, Revalidate, Revalidated};
-use super::stamp::{Identity, Stamp};
 use super::{Reader, Writer};
 use crate::base::{SessionId, Zxid};
 
@@ -95,7 +95,7 @@ impl Fields<'_> {
         let mut data = usual.to_vec();
         Writer(&mut data).i32(i32::try_from(self.age_ms).unwrap_or(i32::MAX));
         data.extend(self.head.map(u8::from));
-        Stamp::of(self.identity).put(&mut data);
+        IdentityTrailer::of(self.identity).put(&mut data);
         data.extend(self.flags.map(u8::from));
         data.extend(self.tail);
         Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
@@ -105,7 +105,7 @@ impl Fields<'_> {
         // The first eight bytes are the session id, which must be 0. Flags that an older release omits read as false.
         let r = &mut Reader::new(data.get(usual_bytes..).filter(|_| data.starts_with(&[0; 8]))?);
         let (age_ms, head) = (u64::try_from(r.i32().ok()?).ok()?, [r.bool().ok()?, r.bool().ok()?]);
-        let (Stamp { identity, .. }, rest) = Stamp::split(r.rest());
+        let (IdentityTrailer { identity, .. }, rest) = IdentityTrailer::split(r.rest());
         let flags: [bool; 5] = std::array::from_fn(|at| rest.get(at) == Some(&1));
         Some(Fields { age_ms, head, identity, flags, tail: rest.get(flags.len()..).unwrap_or_default() })
     }
@@ -185,7 +185,7 @@ impl AnswerTerms {
 mod tests {
     use super::*;
     use crate::codec::hex;
-    use crate::codec::stamp::EnsembleId;
+    use crate::codec::identity::EnsembleId;
 
     #[test]
     fn each_field_has_its_bytes() {

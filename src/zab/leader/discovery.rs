@@ -2,8 +2,8 @@
 //! synchronizes a quorum with its log.
 
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::identity::{HOLDS_CLIENTS, IdentityTrailer};
 use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
-use ringkeeper_wire::codec::stamp::{HOLDS_CLIENTS, Stamp};
 use ringkeeper_wire::marks::mark;
 
 use super::{Abdication, EPOCH_MAX, Leader, LeaderEffect, LeaderStage};
@@ -51,10 +51,11 @@ impl Leader {
         };
         self.learners.identify(link, info.server, role)?;
         if let (Some(learner), Some(data)) = (self.learners.get_mut(link), &packet.data) {
-            // A ringkeeper learner appends its stamp, and a flag if it kept its clients while it reconnected.
-            // Any proposal so far may be a request of those clients, so remember the last zxid.
+            // A ringkeeper learner appends its identity trailer, and a flag if it kept its clients while it
+            // reconnected. Any proposal so far may be a request of those clients, so remember the last zxid.
             learner.held_requests_zxid = data.ends_with(HOLDS_CLIENTS).then_some(self.last_proposed);
-            learner.is_stamped = Stamp::of_info(data).identity.is_some() || learner.held_requests_zxid.is_some();
+            learner.sent_identity =
+                IdentityTrailer::of_info(data).identity.is_some() || learner.held_requests_zxid.is_some();
         }
         // The epoch is fixed once a quorum has connected, or if the previous leader announced it. A voter that has
         // promised a higher epoch cannot join it. Remember that promise, so that the next epoch can be higher.

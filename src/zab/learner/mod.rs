@@ -28,13 +28,13 @@ use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::identity::{HOLDS_CLIENTS, IdentityTrailer};
 use ringkeeper_wire::codec::lease::{AnswerTerms, DURABLE, RequestTerms, SECRET_NOTICE, TREE_COMPARED};
 use ringkeeper_wire::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
     Revalidated, encode_touches,
 };
 use ringkeeper_wire::codec::peer_stream::PacketStream;
-use ringkeeper_wire::codec::stamp::{HOLDS_CLIENTS, Stamp};
 use ringkeeper_wire::codec::succession::{self, Home};
 use ringkeeper_wire::codec::touches::{TOUCHES, Touches};
 use ringkeeper_wire::codec::writers;
@@ -232,7 +232,7 @@ pub struct Learner {
     /// sends them in ascending order.
     own_move_zxids: Vec<Zxid>,
     /// The ensemble identity to send with FOLLOWERINFO or OBSERVERINFO.
-    pub stamp: Stamp,
+    pub trailer: IdentityTrailer,
     /// This server has kept its clients from its previous link to a leader.
     pub holds_clients: bool,
     /// The encoded lease answers that wait for [`Learner::take_expiring`], oldest first. At most `LEASE_ANSWERS_MAX`.
@@ -271,7 +271,7 @@ impl Learner {
             writer_notes: None,
             relayed_touches: None,
             own_move_zxids: Vec::new(),
-            stamp: Stamp::default(),
+            trailer: IdentityTrailer::default(),
             holds_clients: false,
             lease_answers: VecDeque::new(),
             field_bytes_max,
@@ -333,7 +333,7 @@ impl Learner {
         };
         let kind = if self.observes { PacketKind::ObserverInfo } else { PacketKind::FollowerInfo };
         let mut data = info.encode().to_vec();
-        self.stamp.put(&mut data);
+        self.trailer.put(&mut data);
         if self.holds_clients {
             data.extend_from_slice(HOLDS_CLIENTS);
         }

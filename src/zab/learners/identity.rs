@@ -2,8 +2,8 @@
 //! that has the data of another ensemble.
 
 use ringkeeper_wire::base::{ServerId, Zxid};
+use ringkeeper_wire::codec::identity::{Identity, IdentityTrailer};
 use ringkeeper_wire::codec::peer::Packet;
-use ringkeeper_wire::codec::stamp::{Identity, Stamp};
 
 use super::{LearnerFault, Learners, LinkStage};
 use crate::sessions::Ability;
@@ -29,8 +29,8 @@ impl Learners {
     /// Checks the fields that ringkeeper appends to FOLLOWERINFO. `committed` is `None` before the epoch is
     /// established.
     pub(crate) fn check_identity(&self, info: &Packet, committed: Option<Zxid>) -> Result<(), LearnerFault> {
-        let stamp = Stamp::of_info(info.data.as_deref().unwrap_or_default());
-        if stamp.foreign_to(self.identity).is_some() {
+        let trailer = IdentityTrailer::of_info(info.data.as_deref().unwrap_or_default());
+        if trailer.foreign_to(self.identity).is_some() {
             return Err(LearnerFault::ForeignEnsemble);
         }
         // `disputed` is the zxid at which the learner found that its tree digest differs from the leader's. Either tree
@@ -39,7 +39,7 @@ impl Learners {
         //
         // `None` is less than any `Some`. So a learner without a dispute always passes, and a learner with a dispute
         // never passes before the epoch is established.
-        if stamp.disputed > committed {
+        if trailer.disputed > committed {
             return Err(LearnerFault::DigestMismatch);
         }
         Ok(())

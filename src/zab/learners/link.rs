@@ -125,7 +125,7 @@ pub(crate) struct LearnerLink {
     /// It has sent its summary of touches. A learner ignores the relays that come earlier.
     pub takes_relays: bool,
     /// Its FOLLOWERINFO had ringkeeper's extra fields. Unlike `is_ringkeeper`, this is known before synchronization.
-    pub is_stamped: bool,
+    pub sent_identity: bool,
     /// Set if the learner kept its clients while it reconnected. Proposals up to this zxid may be requests of those
     /// clients, so the learner must see them before it resends unanswered requests.
     pub held_requests_zxid: Option<Zxid>,
@@ -207,7 +207,7 @@ impl LearnerLink {
             role: LearnerRole::NonVoter { is_listed: true },
             is_ringkeeper: false,
             takes_relays: false,
-            is_stamped: false,
+            sent_identity: false,
             held_requests_zxid: None,
             promise: PromiseTimer::Unasked,
             stage: LinkStage::Unidentified,

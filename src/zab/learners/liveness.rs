@@ -294,13 +294,13 @@ impl Learners {
     }
 
     /// Whether this learner has shown at its registration that it runs ringkeeper.
-    pub fn is_stamped(&self, link: LinkId) -> bool {
-        self.links.get(&link).is_some_and(|link| link.is_stamped)
+    pub fn sent_identity(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|link| link.sent_identity)
     }
 
     /// Whether anything on this link has shown that the learner runs ringkeeper.
     pub fn shows_ringkeeper(&self, link: LinkId) -> bool {
-        self.links.get(&link).is_some_and(|link| link.is_stamped || link.reports.ability() > Ability::PlainZab)
+        self.links.get(&link).is_some_and(|link| link.sent_identity || link.reports.ability() > Ability::PlainZab)
     }
 
     /// Whether this learner, or an observer that it feeds, is known to have no lease support.

@@ -30,11 +30,11 @@ use link::Traffic;
 pub(super) use link::{LearnerLink, LearnerRole, LinkStage, PromiseTimer};
 use ringkeeper_state::session::AwakeClock;
 use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
+use ringkeeper_wire::codec::identity::Identity;
 use ringkeeper_wire::codec::lease::SECRET_NOTICE;
 use ringkeeper_wire::codec::peer::{
     Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
 };
-use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_wire::codec::writers::ASK;
 use writers::WriterNotes;
 

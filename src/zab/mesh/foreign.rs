@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId};
-use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+use ringkeeper_wire::codec::identity::{EnsembleId, Identity};
 
 use super::{LinkIds, Mesh, MeshEffect};
 

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, Throttle};
 use ringkeeper_wire::codec::Malformed;
-use ringkeeper_wire::codec::stamp::{Identity, Stamp};
+use ringkeeper_wire::codec::identity::{Identity, IdentityTrailer};
 use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion};
 use ringkeeper_wire::marks::mark;
 
@@ -371,14 +371,14 @@ impl Mesh {
                 Ok(Some((payload, taken))) => {
                     at += taken;
                     let own = self.identity.as_ref().map(|(own, _)| *own);
-                    // ringkeeper appends a stamp and signed hosts. Apache sends neither.
-                    let (stamp, _signed_hosts) = Stamp::of_notification(payload);
-                    if let Some(theirs) = stamp.foreign_to(own) {
+                    // ringkeeper appends an identity trailer and signed hosts. Apache sends neither.
+                    let (trailer, _signed_hosts) = IdentityTrailer::of_notification(payload);
+                    if let Some(theirs) = trailer.foreign_to(own) {
                         return self.reject_foreign(from, link, theirs, now, ids, out);
                     }
                     if let Some(peer) = self.peers.get_mut(&from) {
                         peer.foreign = None;
-                        peer.is_ringkeeper = Some(Stamp::is_in_notification(payload));
+                        peer.is_ringkeeper = Some(IdentityTrailer::is_in_notification(payload));
                     }
                     match Notification::decode(payload) {
                         Ok(notification) => out.push(MeshEffect::Notification { from, notification }),

@@ -43,7 +43,8 @@ pub(super) struct Peer {
     /// The last pause between two dials.
     backoff_ms: u64,
     pub has_sent_on_link: bool,
-    /// Whether the peer's last notification had a stamp, which Apache never sends. `None` if it has sent none.
+    /// Whether the peer's last notification had an identity trailer, which Apache never sends. `None` if it has sent
+    /// none.
     pub is_ringkeeper: Option<bool>,
     /// The timers that detect a connected but silent peer.
     pub silence: Silence,

@@ -69,10 +69,10 @@ fn a_member_that_returns_as_apache_gets_no_ttl_znode() {
     });
 }
 
-/// The stage stores no ensemble identity, so only the empty stamp tells its members from Apache.
+/// The stage stores no ensemble identity, so only the empty trailer tells its members from Apache.
 #[test]
 fn a_member_without_an_identity_joins_at_once() {
-    holds_only_with("every vote has a stamp", |stage| {
+    holds_only_with("every vote has an identity trailer", |stage| {
         stage.kill(FOLLOWER);
         create_ttl_znode(stage);
         stage.start(FOLLOWER);

@@ -107,7 +107,7 @@ fn is_about_leases(packet: &Packet) -> bool {
         || packet.kind == ringkeeper_wire::codec::touches::TOUCHES
 }
 
-/// What an Apache follower sends in place of `bytes`: no stamps, no votes of round 0, and nothing about leases.
+/// What an Apache follower sends in place of `bytes`: no trailers, no votes of round 0, and nothing about leases.
 pub(crate) fn as_apache(port: PeerPort, mut bytes: &[u8]) -> Vec<u8> {
     let mut plain = Vec::new();
     if port == PeerPort::Election {

@@ -8,7 +8,7 @@ use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Metrics};
 use ringkeeper_state::mail::{RequestKind, Sizes, SlowRequestFacts, TimedRequest};
 use ringkeeper_wire::base::{Instant, Now, ServerId, Throttle, WallMs, Zxid};
-use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::codec::identity::Identity;
 use ringkeeper_zab::Leader;
 
 use super::slow::SlowLog;

@@ -4,7 +4,7 @@
 
 use crate::replica::{ApacheLimits, EnsembleSettings, Settings};
 use ringkeeper_wire::base::{Instant, ServerId};
-use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::codec::identity::Identity;
 use ringkeeper_zab::sessions::Peers;
 use ringkeeper_zab::{Leader, Views};
 

@@ -57,7 +57,7 @@ mod wrong_trees;
 use bytes::Bytes;
 use ringkeeper_state::session::Ended;
 use ringkeeper_wire::base::{Now, SplitMix64, Zxid};
-use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+use ringkeeper_wire::codec::identity::{EnsembleId, Identity};
 use ringkeeper_zab::detector::FalseAlarms;
 
 use self::clients::Clients;

@@ -1,6 +1,7 @@
 //! Detects whether other members run Apache ZooKeeper, and lowers the transaction size limit if any does.
 //!
-//! Quorum links show a member's `Ability` directly. Without such a link, a vote without a stamp suggests Apache.
+//! Quorum links show a member's `Ability` directly. Without such a link, a vote without an identity trailer suggests
+//! Apache.
 
 use ringkeeper_wire::base::{ServerId, limits};
 use ringkeeper_zab::sessions::Ability;

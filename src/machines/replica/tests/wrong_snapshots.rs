@@ -4,9 +4,9 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Service, SurveyKind};
 use ringkeeper_state::snapshot::StreamChunks;
 use ringkeeper_wire::base::LinkId;
+use ringkeeper_wire::codec::identity::IdentityTrailer;
 use ringkeeper_wire::codec::lease::TREE_COMPARED;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind, Revalidated};
-use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::succession;
 use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, TxnDigest};
@@ -75,10 +75,10 @@ impl Leader {
                 let looking = Notification { state: PeerState::Looking, leader: server, ..vote.clone() };
                 let is_looking = server != leader && self.is_follower_looking;
                 for bytes in is_looking.then_some(looking).into_iter().chain([vote]).map(|it| it.encode()) {
-                    let is_stamped = server != leader && self.has_ringkeeper_follower;
+                    let sent_identity = server != leader && self.has_ringkeeper_follower;
                     rig.receive_bytes(
                         link,
-                        &if is_stamped { Stamp::default().on_notification(&bytes).into() } else { bytes },
+                        &if sent_identity { IdentityTrailer::default().on_notification(&bytes).into() } else { bytes },
                     );
                 }
             }

@@ -194,7 +194,7 @@ fn a_member_logs_nothing_on_top_of_its_missing_writes() {
 /// Only the digests show the other lineage. They would be mere advice if the leader were taken for Apache.
 #[test]
 fn a_member_logs_nothing_that_contradicts_a_leader_without_an_identity() {
-    scenario(&fault_free_plan(), "every vote has a stamp", Invariant(20), |s| {
+    scenario(&fault_free_plan(), "every vote has an identity trailer", Invariant(20), |s| {
         let (intact, last) = roll_back_majority(s, Lost::WithoutIdentity, 9)?;
         forget_epoch_ends(s, intact);
         must_report_with_unchanged_log(s, intact, last)

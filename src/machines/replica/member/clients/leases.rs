@@ -33,8 +33,8 @@ use std::collections::VecDeque;
 
 use ringkeeper_state::mail::{AnswerKind, Lease, Service, ToShard};
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, ShardId, limits};
+use ringkeeper_wire::codec::identity::Identity;
 use ringkeeper_wire::codec::lease::{AnswerTerms, RequestTerms};
-use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
 use ringkeeper_zab::sessions::{Ability, TouchRecord, UNSHARED_MS_MAX};

@@ -1,6 +1,6 @@
 //! Keeps the credentials that show that a member belongs to this ensemble:
 //!
-//! - the ensemble identity, a random id with which each vote is stamped;
+//! - the ensemble identity, a random id which is appended to each vote;
 //! - with reconfiguration, the member's signed hosts (`zab/signed_hosts.rs`).
 //!
 //! Members with different identities refuse each other, so one ensemble must never agree on two. The leader therefore
@@ -13,7 +13,7 @@
 use bytes::Bytes;
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::codec::comments::Key;
-use ringkeeper_wire::codec::stamp::{EnsembleId, Identity, Stamp};
+use ringkeeper_wire::codec::identity::{EnsembleId, Identity, IdentityTrailer};
 use ringkeeper_zab::{Leader, LearnerIdentity, Views, signed_hosts};
 
 use crate::replica::EnsembleSettings;
@@ -104,14 +104,16 @@ impl Credentials {
     }
 
     /// Appends the identity to a vote.
-    pub(crate) fn stamp(&self, notification: &[u8]) -> Bytes {
-        Stamp::of(self.identity).on_notification(notification).into()
+    pub(crate) fn identify(&self, notification: &[u8]) -> Bytes {
+        IdentityTrailer::of(self.identity).on_notification(notification).into()
     }
 
     /// Appends the identity to a vote, and also the signed hosts if this server has the key.
-    pub(crate) fn stamp_and_sign(&self, notification: &[u8], settings: &EnsembleSettings) -> Bytes {
-        let stamped = self.stamp(notification);
-        self.key.map(|key| signed_hosts::attach(&stamped, settings.own(), self.own_address, &key)).unwrap_or(stamped)
+    pub(crate) fn identify_and_sign(&self, notification: &[u8], settings: &EnsembleSettings) -> Bytes {
+        let with_trailer = self.identify(notification);
+        self.key
+            .map(|key| signed_hosts::attach(&with_trailer, settings.own(), self.own_address, &key))
+            .unwrap_or(with_trailer)
     }
 }
 

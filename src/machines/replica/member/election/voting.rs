@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_state::mail::metrics::Basic;
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
-use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::codec::identity::Identity;
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Election, Learners, LinkIds, Mesh, View, Views};
@@ -31,7 +31,7 @@ const ATTEMPT_INTERVAL_MS: u64 = 100;
 const ATTEMPT_BURST: u64 = 20;
 
 pub(crate) struct Voting {
-    /// The identity and key with which votes are stamped and signed.
+    /// The identity and key with which votes are marked and signed.
     pub credentials: Credentials,
     /// The state of fast leader election. It outlives roles, and answers other servers' votes meanwhile.
     election: Election,
@@ -299,7 +299,7 @@ impl Voting {
 
     /// Asks the voters that have been silent whom they follow, to find out whether they are reachable.
     pub(crate) fn ask_silent_voters(&mut self, cx: &mut Context<'_>) {
-        let question = self.credentials.stamp(&self.election.question());
+        let question = self.credentials.identify(&self.election.question());
         cx.steps.mesh(|out| self.mesh.probe_silent_voters(&question, cx.now.mono, &mut self.link_ids, out));
     }
 
@@ -311,7 +311,7 @@ impl Voting {
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) {
-        let signed = self.credentials.stamp_and_sign(notification, settings);
+        let signed = self.credentials.identify_and_sign(notification, settings);
         cx.steps.mesh(|out| self.mesh.send(to, signed, cx.now.mono, &mut self.link_ids, out));
     }
 
@@ -327,7 +327,7 @@ impl Voting {
     /// Shows this identity from now on, to voters and to learners.
     pub(crate) fn set_identity(&mut self, identity: Identity, learners: Option<&mut Learners>) {
         self.credentials.set_identity(identity);
-        self.mesh.set_identity(identity, self.credentials.stamp(&self.election.question()));
+        self.mesh.set_identity(identity, self.credentials.identify(&self.election.question()));
         if let Some(learners) = learners {
             learners.set_identity(Some(identity));
         }

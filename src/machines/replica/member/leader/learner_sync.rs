@@ -148,7 +148,7 @@ impl LearnerSync {
     ) -> Option<Zxid> {
         let settings = &ensemble.settings.catch_up;
         // A snapshot would make a ringkeeper learner disconnect its clients.
-        let avoids_snapshot = master.learners().is_stamped(link) && !settings.force_snapshot;
+        let avoids_snapshot = master.learners().sent_identity(link) && !settings.force_snapshot;
         // The learner's log may end with proposals that a later epoch has dropped. A ringkeeper learner gets TRUNC to
         // the last zxid before them, followed by the transactions after it.
         let mut truncate_to = None;
@@ -160,8 +160,8 @@ impl LearnerSync {
         }
         let last_in_common = truncate_to.unwrap_or(learner_last);
         let epoch_ends = Some(ensemble.commits.ends_for_learner(master, cx));
-        // A learner without a stamp may be ringkeeper too, and Apache ignores the data.
-        let data = (master.learners().is_stamped(link) || mark("every learner gets the ends before a DIFF"))
+        // A learner without an identity trailer may be ringkeeper too, and Apache ignores the data.
+        let data = (master.learners().sent_identity(link) || mark("every learner gets the ends before a DIFF"))
             .then(|| SyncText { epoch_ends, ..SyncText::default() }.encode().into());
         let with_ends = |kind, zxid| Packet { data: data.clone(), ..Packet::bare(kind, zxid) };
         let first_packet = |diff_zxid| match truncate_to {

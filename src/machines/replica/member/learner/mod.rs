@@ -26,8 +26,8 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::writers::Source;
 use ringkeeper_wire::base::{Epoch, ServerId, Zxid, limits};
 use ringkeeper_wire::codec::comments::SyncText;
+use ringkeeper_wire::codec::identity::IdentityTrailer;
 use ringkeeper_wire::codec::peer::Revalidated;
-use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_zab::sessions::Ability;
 use ringkeeper_zab::{Learner, LearnerEffect, Summary};
 
@@ -105,8 +105,8 @@ impl Member {
         let timeouts = (settings.init_ms(), settings.sync_ms());
         let mut learner =
             Learner::new(settings.me, server, settings.observer, summary, timeouts, limits::RECORD_BYTES_MAX, now);
-        // The learner sends this stamp to the leader when it registers.
-        learner.stamp = Stamp { identity: self.ensemble.identity(), disputed };
+        // The learner sends this trailer to the leader when it registers.
+        learner.trailer = IdentityTrailer { identity: self.ensemble.identity(), disputed };
         // The Zab learner only enforces `syncLimit`. `liveness.rs` handles shorter silences.
         learner.set_timeout(settings.sync_ms());
         learner.holds_clients = self.clients.hold.is_some();

@@ -4,8 +4,8 @@
 use ringkeeper_state::mail::{Answer, AnswerKind, Connect};
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{LinkId, Origin, SessionId, Zxid};
+use ringkeeper_wire::codec::identity::IdentityTrailer;
 use ringkeeper_wire::codec::peer::Revalidated;
-use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::txn::TxnHeader;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::ObserverMaster;
@@ -160,7 +160,7 @@ impl FollowHandler<'_> {
         let FollowHandler { following, ensemble, clients, .. } = self;
         let terms = following.learner.terms();
         let identity = terms.and_then(|terms| terms.identity);
-        if Stamp::of(identity).foreign_to(ensemble.identity()).is_some() {
+        if IdentityTrailer::of(identity).foreign_to(ensemble.identity()).is_some() {
             return Err(RoleExit::dropping_clients("the leader has the data of another ensemble"));
         }
         if let Some(identity) = identity
