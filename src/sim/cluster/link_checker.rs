@@ -195,7 +195,7 @@ impl PeerLinkChecker {
             REVALIDATE
             | SYNC
             | PREPARE
-            | HOMES
+            | LOCATIONS
             | super::packets::NOTES
             | super::packets::TOUCHES
             | super::packets::DURABLE

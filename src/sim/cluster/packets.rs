@@ -26,7 +26,7 @@ pub(super) const ACK_EPOCH: i32 = 18;
 const INFORM_AND_ACTIVATE: i32 = 19;
 /// This and the following types are ringkeeper's extensions. The checks do not decode their bodies.
 pub(super) const PREPARE: i32 = 1001;
-pub(super) const HOMES: i32 = 1002;
+pub(super) const LOCATIONS: i32 = 1002;
 pub(super) const ASK_FOR_NOTES: i32 = 1003;
 pub(super) const NOTES: i32 = 1004;
 pub(super) const TOUCHES: i32 = 1005;

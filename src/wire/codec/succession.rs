@@ -4,7 +4,7 @@
 //!   follower  -> leader      ACK of UPTODATE, data MARK        "I know these packets"
 //!   leader    -> successor   PREPARE                           "you are to lead next"
 //!   successor -> leader      PREPARE                           "I can"
-//!   leader    -> successor   HOMES, any number                 where the client of each session is
+//!   leader    -> successor   LOCATIONS, any number             where the client of each session is
 //!   leader    -> learners    PING of the next epoch, data: the successor's id
 //! ```
 
@@ -17,35 +17,35 @@ use crate::base::{ServerId, SessionId};
 /// A follower sends this as the data of an ACK to announce that it supports handovers.
 pub const MARK: &[u8] = b"ringkeeper";
 pub const PREPARE: PacketKind = PacketKind::Unknown(1001);
-pub const HOMES: PacketKind = PacketKind::Unknown(1002);
+pub const LOCATIONS: PacketKind = PacketKind::Unknown(1002);
 
 /// The member that a session's client is connected to, and the timeout of that connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Home {
+pub struct SessionLocation {
     pub session: SessionId,
     pub server: ServerId,
     pub timeout_ms: i32,
 }
 
-impl Home {
+impl SessionLocation {
     pub const BYTES: usize = 20;
 
-    pub fn encode_all(homes: &[Home]) -> Bytes {
-        let mut out = Vec::with_capacity(homes.len() * Home::BYTES);
+    pub fn encode_all(locations: &[SessionLocation]) -> Bytes {
+        let mut out = Vec::with_capacity(locations.len() * SessionLocation::BYTES);
         let w = &mut Writer(&mut out);
-        for home in homes {
-            w.i64(home.session.0);
-            w.i64(home.server.0);
-            w.i32(home.timeout_ms);
+        for location in locations {
+            w.i64(location.session.0);
+            w.i64(location.server.0);
+            w.i32(location.timeout_ms);
         }
         out.into()
     }
 
-    pub fn decode_all(data: &[u8]) -> Result<Vec<Home>, Malformed> {
+    pub fn decode_all(data: &[u8]) -> Result<Vec<SessionLocation>, Malformed> {
         let decode = |bytes| {
             let mut r = Reader::new(bytes);
-            Ok(Home { session: SessionId(r.i64()?), server: ServerId(r.i64()?), timeout_ms: r.i32()? })
+            Ok(SessionLocation { session: SessionId(r.i64()?), server: ServerId(r.i64()?), timeout_ms: r.i32()? })
         };
-        data.chunks(Home::BYTES).map(decode).collect()
+        data.chunks(SessionLocation::BYTES).map(decode).collect()
     }
 }

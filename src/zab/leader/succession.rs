@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::Packet;
-use ringkeeper_wire::codec::succession::{HOMES, Home, PREPARE};
+use ringkeeper_wire::codec::succession::{LOCATIONS, SessionLocation, PREPARE};
 use ringkeeper_wire::marks::mark;
 
 use super::{Leader, LeaderEffect};
@@ -101,8 +101,8 @@ impl Leader {
     }
 
     /// Tells the successor which member the client of each session is connected to.
-    pub fn send_session_homes(&mut self, successor: ServerId, homes: &[Home], out: &mut Vec<LeaderEffect>) {
-        self.send_to(successor, &Packet::with(HOMES, Zxid::NONE, Home::encode_all(homes)), out);
+    pub fn send_session_locations(&mut self, successor: ServerId, locations: &[SessionLocation], out: &mut Vec<LeaderEffect>) {
+        self.send_to(successor, &Packet::with(LOCATIONS, Zxid::NONE, SessionLocation::encode_all(locations)), out);
     }
 
     fn send_to(&mut self, server: ServerId, packet: &Packet, out: &mut Vec<LeaderEffect>) {

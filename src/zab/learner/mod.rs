@@ -13,8 +13,8 @@
 //! learner sends the leader one summary of its touches. The leader then relays touches to a learner that votes, so that
 //! session timeouts survive an election (`sessions/touch_record.rs`).
 //!
-//! In a handover, the leader asks its successor to get ready (PREPARE), sends it each session's home (HOMES), and
-//! announces the next epoch.
+//! In a handover, the leader asks its successor to get ready (PREPARE), sends it each session's location (LOCATIONS),
+//! and announces the next epoch.
 //!
 //! Source: Zab (DSN 2011), phases 1 to 3; ZK: Learner, Follower, Observer (spec: quorum 6 to 10, 25 D).
 
@@ -35,7 +35,7 @@ use ringkeeper_wire::codec::peer::{
     Revalidated, encode_touches,
 };
 use ringkeeper_wire::codec::peer_stream::PacketStream;
-use ringkeeper_wire::codec::succession::{self, Home};
+use ringkeeper_wire::codec::succession::{self, SessionLocation};
 use ringkeeper_wire::codec::touches::{TOUCHES, Touches};
 use ringkeeper_wire::codec::writers;
 
@@ -97,7 +97,7 @@ pub enum LearnerEffect {
     /// The leader wants to hand over to this server. If it can lead, call [`Learner::say_prepared`].
     Prepare,
     /// The member that each session's client is connected to, for this server as the successor.
-    Homes(Vec<Home>),
+    SessionLocations(Vec<SessionLocation>),
     /// Make `currentEpoch` durable, then [`Learner::on_adopted`].
     Adopt {
         epoch: i64,
@@ -446,8 +446,8 @@ impl Learner {
                 out.push(LearnerEffect::Prepare);
                 Ok(())
             }
-            (LearnerStage::Live, succession::HOMES) => {
-                out.push(LearnerEffect::Homes(Home::decode_all(data)?));
+            (LearnerStage::Live, succession::LOCATIONS) => {
+                out.push(LearnerEffect::SessionLocations(SessionLocation::decode_all(data)?));
                 Ok(())
             }
             (_, SECRET_NOTICE) if self.stage >= LearnerStage::Settling => {

@@ -222,8 +222,8 @@ impl Learners {
 
     /// Maps each open or ended link to its learner. Ended links are included, because a learner may keep its clients
     /// connected into the next epoch.
-    pub fn homes(&self) -> BTreeMap<LinkId, ServerId> {
-        let ended = self.ended.iter().filter(|_| mark("an ended link is still a home"));
+    pub fn server_by_link(&self) -> BTreeMap<LinkId, ServerId> {
+        let ended = self.ended.iter().filter(|_| mark("an ended link is still a location"));
         ended.map(|ended| (ended.link, ended.server)).chain(self.servers()).collect()
     }
 

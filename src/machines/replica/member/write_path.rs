@@ -39,7 +39,7 @@ use super::clients::Clients;
 use super::clients::requests::{Request, Requester, State, sync_answer};
 use super::clients::sessions::disconnect;
 use super::ensemble::Tuning;
-use super::epoch_change::homes::rebind_session_to_link;
+use super::epoch_change::locations::rebind_session_to_link;
 use super::events::Context;
 use super::handlers::{FollowHandler, LeadHandler};
 use super::leader::answer_when_confirmed;

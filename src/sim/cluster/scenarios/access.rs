@@ -41,14 +41,14 @@ fn forbidden_writes_come_between_allowed_ones() {
 #[test]
 fn a_reload_silences_a_watch_until_the_next_reload() {
     scenario(&fault_free_plan(), "the access rules judge an event", Invariant(77), |s| {
-        let [leader, home] = s.roles();
+        let [leader, attached] = s.roles();
         s.send_handshake(0, leader, 40_000)?;
-        s.connect_to(home)?;
+        s.connect_to(attached)?;
         s.wait_ms(50)?;
         s.request(Op::AddWatch { path: "/".into(), mode: 1 })?;
         let reported = RuleSet { mode: RuleMode::Report, ..rules(Perms::WRITE) };
         for (file, event_count) in [(reported, 1), (rules(Perms::WRITE), 1), (rules(Perms::READ), 2)] {
-            s.set_access_file(home, file);
+            s.set_access_file(attached, file);
             s.send_requests(0, vec![set(b"fires the watch")]);
             s.wait_ms(100)?;
             assert_eq!(s.summary.events, event_count);

@@ -26,21 +26,21 @@ fn create_ephemeral(path: &str) -> Op {
 }
 
 /// Returns the holder's session.
-fn take_lock(s: &mut Script, home: usize) -> Step<i64> {
-    s.connect_with_timeout(home, TIMEOUT_MS)?;
+fn take_lock(s: &mut Script, attached: usize) -> Step<i64> {
+    s.connect_with_timeout(attached, TIMEOUT_MS)?;
     s.request(create_ephemeral("/lock"))?;
     s.wait_ms(50)?; // All members have the session.
     Ok(s.clients[CLIENT].session)
 }
 
-fn inject(s: &mut Script, fault: Fault, home: usize) {
+fn inject(s: &mut Script, fault: Fault, attached: usize) {
     match fault {
         Fault::HolderIsCutOff => {
             let link = s.clients[CLIENT].link.expect("the holder is connected");
             s.connections.get_mut(&link).expect("its link is open").link.is_black_holed = true;
         }
-        Fault::MemberIsPartitioned => s.isolate(home),
-        Fault::MemberIsPaused => s.pause_ms(home, 60_000),
+        Fault::MemberIsPartitioned => s.isolate(attached),
+        Fault::MemberIsPaused => s.pause_ms(attached, 60_000),
     }
 }
 
@@ -91,9 +91,9 @@ fn the_operator_ends_a_holder_that_hears_nothing() {
 fn a_restore_ends_a_holder_that_hears_nothing() {
     for fault in FAULTS {
         scenario(&fault_free_plan(), "a restore waits for the holders", Invariant(49), |s| {
-            let [leader, _, home] = s.roles();
-            take_lock(s, home)?;
-            inject(s, fault, home);
+            let [leader, _, attached] = s.roles();
+            take_lock(s, attached)?;
+            inject(s, fault, attached);
             begin_restore(s, leader)?;
             s.until_or_violate(&[59], "the restore succeeds", |s| s.summary.restores == 1)
         });
@@ -104,10 +104,10 @@ fn a_restore_ends_a_holder_that_hears_nothing() {
 /// Without the marked branch, invariant 59 fails (a client cannot delay the end of its session).
 #[test]
 fn an_evicted_holder_pings_and_reconnects() {
-    for home in 0..2 {
+    for attached in 0..2 {
         scenario(&fault_free_plan(), "an evicted client stays out", Invariant(59), |s| {
             let members: [usize; 2] = s.roles();
-            let session = take_lock(s, members[home])?;
+            let session = take_lock(s, members[attached])?;
             s.end_session_of(CLIENT, members[1])?;
             resist(s, 12_500, |s| has_ended(s, session))
         });
@@ -119,9 +119,9 @@ fn an_evicted_holder_pings_and_reconnects() {
 #[test]
 fn the_leader_dies_while_an_evicted_holder_reconnects() {
     scenario(&fault_free_plan(), "an eviction is logged", Invariant(59), |s| {
-        let [leader, home] = s.roles();
+        let [leader, attached] = s.roles();
         s.wait_ms(3_000)?;
-        let session = take_lock(s, home)?;
+        let session = take_lock(s, attached)?;
         s.end_session_of(CLIENT, leader)?;
         s.wait_ms(5_000)?;
         s.stop(leader);

@@ -321,8 +321,8 @@ fn the_leader_is_paused_ten_times() {
 /// A client keeps its connection through an election, writes nothing more, and dies. Returns its member and the old
 /// leader.
 fn a_holder_dies_after_an_election(s: &mut Script) -> Step<[usize; 2]> {
-    let [leader, _, home] = s.roles();
-    s.connect_with_timeout(home, 10_000)?;
+    let [leader, _, attached] = s.roles();
+    s.connect_with_timeout(attached, 10_000)?;
     s.wait_ms(200)?;
     s.stop(leader);
     s.wait_ms(1_000)?;
@@ -331,7 +331,7 @@ fn a_holder_dies_after_an_election(s: &mut Script) -> Step<[usize; 2]> {
     s.request(Op::Ping)?;
     s.wait_ms(200)?;
     s.abandon_connection();
-    Ok([home, leader])
+    Ok([attached, leader])
 }
 
 /// A dead client's session (timeout 10 s) must expire within 12.5 s, although another member keeps crashing.
@@ -349,8 +349,8 @@ fn a_holder_dies_while_another_member_keeps_restarting() {
 #[test]
 fn a_holder_dies_while_its_own_member_keeps_restarting() {
     scenario(&fault_free_plan(), "expiry has an upper bound", Invariant(63), |s| {
-        let [home, _] = a_holder_dies_after_an_election(s)?;
-        s.must_expire_in_time(Hiccup::Crash, home, 20_000_000)
+        let [attached, _] = a_holder_dies_after_an_election(s)?;
+        s.must_expire_in_time(Hiccup::Crash, attached, 20_000_000)
     });
 }
 

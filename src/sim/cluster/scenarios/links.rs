@@ -188,10 +188,10 @@ fn the_leader_dies_and_each_dial_takes_long() {
 fn a_burst_of_writes_fills_a_thin_link() {
     // The writes flow towards the far member, away from it, or from the leader to all followers. The numbers are
     // indexes into `roles`: (member with thin links, member of the writer, member of the checked client).
-    for (thin, writer, home) in [(2, 0, 2), (2, 2, 2), (0, 0, 0)] {
+    for (thin, writer, attached) in [(2, 0, 2), (2, 2, 2), (0, 0, 0)] {
         scenario(&large_buffer_plan(), "proofs of life overtake", Invariant(62), |s| {
             let members: [usize; 3] = s.roles();
-            s.connect_with_timeout(members[home], 4_000)?;
+            s.connect_with_timeout(members[attached], 4_000)?;
             s.set_link_speed(members[thin], 20, Some(100));
             write_in_background(s, members[writer], 120, 1)?;
             must_answer_pings_for_seconds(s, 7)

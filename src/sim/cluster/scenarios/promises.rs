@@ -22,12 +22,12 @@ fn watch() -> Op {
 #[test]
 fn a_client_dies_with_a_write_at_a_member_that_is_cut_off() {
     // Before and after that member has noticed the cut.
-    for (home, lives_ms) in [(0, 100), (0, 2_000), (1, 2_000)] {
+    for (attached, lives_ms) in [(0, 100), (0, 2_000), (1, 2_000)] {
         scenario(&fault_free_plan(), "an abandoned write is dropped", Invariant(66), |s| {
-            let home = s.roles::<2>()[home];
-            s.connect_to(home)?;
+            let attached = s.roles::<2>()[attached];
+            s.connect_to(attached)?;
             s.wait_ms(500)?;
-            s.isolate(home);
+            s.isolate(attached);
             s.wait_ms(lives_ms / 2)?;
             s.send_request(set(b"older"));
             s.wait_ms(lives_ms / 2)?;
@@ -45,10 +45,10 @@ fn a_client_dies_with_a_write_at_a_member_that_is_cut_off() {
 #[test]
 #[ignore = "long"]
 fn a_watch_fires_while_its_client_is_unheard() {
-    for home in 0..2 {
+    for attached in 0..2 {
         scenario(&fault_free_plan(), "a quiet client gets no event", Invariant(49), |s| {
             let members: [usize; 3] = s.roles();
-            s.connect_with_timeout(members[home], 30_000)?;
+            s.connect_with_timeout(members[attached], 30_000)?;
             s.request(watch())?;
             s.wait_ms(18_000)?;
             s.send_handshake(0, members[2], 40_000)?;
@@ -100,9 +100,9 @@ fn a_reply_comes_late_while_its_client_is_unheard() {
 }
 
 /// Waits until every voter tracks the activity of all sessions. Then connects the client with a timeout of 10 s.
-fn connect_when_stable(s: &mut Script, home: usize) -> Step {
+fn connect_when_stable(s: &mut Script, attached: usize) -> Step {
     s.wait_ms(3_000)?;
-    s.connect_with_timeout(s.roles::<3>()[home], 10_000)?;
+    s.connect_with_timeout(s.roles::<3>()[attached], 10_000)?;
     s.request(Op::Ping)?;
     s.wait_ms(200)
 }
@@ -114,9 +114,9 @@ fn connect_when_stable(s: &mut Script, home: usize) -> Step {
 #[ignore = "long"]
 fn a_holder_dies_and_no_leader_lasts() {
     let upsets = [(Some(Hiccup::Pause), 12), (Some(Hiccup::Cut), 12), (Some(Hiccup::Crash), 24), (None, 12)];
-    for ((hiccup, within_s), home) in upsets.into_iter().zip([2, 0, 1, 2]) {
+    for ((hiccup, within_s), attached) in upsets.into_iter().zip([2, 0, 1, 2]) {
         scenario(&fault_free_plan(), "silence carries across epochs", Invariant(63), |s| {
-            connect_when_stable(s, home)?;
+            connect_when_stable(s, attached)?;
             s.abandon_connection();
             s.must_expire_across_elections(within_s * 1_000_000, |s, leader| {
                 let Some(hiccup) = hiccup else { return s.hand_over(leader, None).map(drop) };
@@ -224,11 +224,11 @@ fn a_holder_raises_its_timeout_at_a_leader_that_pauses() {
 /// Without the marked branch, invariant 49 fails (no session expires while its client feels connected).
 #[test]
 fn a_holder_raises_its_timeout_while_the_disks_are_slow() {
-    for home in 0..2 {
+    for attached in 0..2 {
         scenario(&fault_free_plan(), "a grant waits for its timeout", Invariant(49), |s| {
             connect_when_stable(s, 0)?;
             s.slow_down_all_disks_ms(1_000);
-            let (member, session) = (s.roles::<2>()[home], s.clients[CLIENT].session);
+            let (member, session) = (s.roles::<2>()[attached], s.clients[CLIENT].session);
             // The second handshake finds the timeout raised already, but only by a proposal.
             s.start_handshake(member, 40_000)?;
             s.wait_ms(20)?;
@@ -247,8 +247,8 @@ fn a_holder_raises_its_timeout_while_the_disks_are_slow() {
 fn no_epoch_lasts_until_a_second_lease() {
     let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
     scenario(&plan, "no touch waits for a leader that relays none", Invariant(46), |s| {
-        let [leader, other, _, home] = s.roles();
-        s.connect_with_timeout(home, 4_000)?;
+        let [leader, other, _, attached] = s.roles();
+        s.connect_with_timeout(attached, 4_000)?;
         (0..5).for_each(|member| s.set_link_speed(member, 20, None));
         for successor in [other, leader].repeat(20) {
             s.hand_over_to(successor)?;
@@ -328,9 +328,9 @@ fn a_client_returns_after_a_minute_without_a_quorum() {
 /// Without the marked branch, invariant 46 fails (clients stay connected through a planned change of epoch).
 #[test]
 fn leadership_is_handed_over_while_the_followers_disks_stall() {
-    for home in 1..3 {
+    for attached in 1..3 {
         scenario(&fault_free_plan(), "a planned epoch holds as long as an election", Invariant(46), |s| {
-            connect_when_stable(s, home)?;
+            connect_when_stable(s, attached)?;
             let [_, successor, other] = s.roles();
             [successor, other].into_iter().for_each(|member| s.stall_disk_ms(member, 2_000));
             s.hand_over_to(successor)?;
@@ -344,9 +344,9 @@ fn leadership_is_handed_over_while_the_followers_disks_stall() {
 /// Without the marked branch, invariant 46 fails (clients stay connected through a planned change of epoch).
 #[test]
 fn a_successor_dies_before_it_leads() {
-    for home in [0, 2] {
+    for attached in [0, 2] {
         scenario(&fault_free_plan(), "a failed plan becomes an election", Invariant(46), |s| {
-            connect_when_stable(s, home)?;
+            connect_when_stable(s, attached)?;
             let [leader, successor] = s.roles();
             s.hand_over_to(successor)?;
             s.until("the old epoch ends", |s| !s.serves(leader))?;

@@ -24,7 +24,7 @@ fn a_client_sends_nothing_but_a_login() {
 
 /// A follower is disconnected from the leader but keeps its client, while `change` starts the next epoch.
 fn a_follower_misses_the_announcement(plan: &Plan, change: impl Fn(&mut Script) -> Step) {
-    scenario(plan, "an ended link is still a home", Invariant(15), |s| {
+    scenario(plan, "an ended link is still a location", Invariant(15), |s| {
         let ([leader, _, follower], epoch) = (s.roles(), s.epoch());
         s.connect_to(follower)?;
         s.wait_ms(200)?;
@@ -122,17 +122,17 @@ fn the_next_leader_grants_a_longer_timeout_than_one_that_is_cut_off_knows() {
 #[test]
 fn a_handshake_is_granted_after_two_later_ones() {
     scenario(&fault_free_plan(), "an abandoned handshake is granted", Invariant(57), |s| {
-        let [_, home, slow] = s.roles();
-        s.connect_to(home)?;
+        let [_, attached, slow] = s.roles();
+        s.connect_to(attached)?;
         s.wait_ms(50)?;
         s.pause_ms(slow, 300);
         s.start_handshake(slow, 40_000)?;
         s.wait_ms(50)?;
-        s.connect_to(home)?;
-        s.connect_to(home)?;
+        s.connect_to(attached)?;
+        s.connect_to(attached)?;
         s.wait_ms(100)?;
         // The client's current member learns of the late handshake only during the election.
-        s.pause_ms(home, 250);
+        s.pause_ms(attached, 250);
         s.until_mark("an abandoned handshake is granted")?;
         s.lose_leader_now(Stop::Kill)
     });
@@ -143,9 +143,9 @@ fn read() -> Op {
 }
 
 /// The client gives up on a write that waits for the disks, and asks the member `next` whether it has happened.
-fn look_for_a_slow_write(s: &mut Script, home: usize, next: usize) -> Step {
+fn look_for_a_slow_write(s: &mut Script, attached: usize, next: usize) -> Step {
     let members: [usize; 3] = s.roles();
-    s.connect_to(members[home])?;
+    s.connect_to(members[attached])?;
     s.slow_down_all_disks_ms(1_000);
     s.send_request(set(b"unanswered"));
     s.wait_ms(50)?;
@@ -158,8 +158,8 @@ fn look_for_a_slow_write(s: &mut Script, home: usize, next: usize) -> Step {
 /// Without the marked branch, invariant 6 fails (a session's requests take effect in order).
 #[test]
 fn a_client_reconnects_while_its_write_waits_for_the_disks() {
-    for (home, next) in [(2, 0), (2, 1), (2, 2), (0, 0), (0, 1)] {
-        scenario(&fault_free_plan(), "reads wait for the move", Invariant(6), |s| look_for_a_slow_write(s, home, next));
+    for (attached, next) in [(2, 0), (2, 1), (2, 2), (0, 0), (0, 1)] {
+        scenario(&fault_free_plan(), "reads wait for the move", Invariant(6), |s| look_for_a_slow_write(s, attached, next));
     }
 }
 
@@ -168,8 +168,8 @@ fn a_client_reconnects_while_its_write_waits_for_the_disks() {
 #[test]
 fn a_local_session_reconnects_while_its_write_waits_for_the_disks() {
     let plan = Plan { local_sessions: true, ..fault_free_plan() };
-    for home in 0..2 {
-        scenario(&plan, "a local session waits for its writes", Invariant(6), |s| look_for_a_slow_write(s, home, home));
+    for attached in 0..2 {
+        scenario(&plan, "a local session waits for its writes", Invariant(6), |s| look_for_a_slow_write(s, attached, attached));
     }
 }
 
@@ -396,20 +396,20 @@ fn the_session_of_such_a_handshake_has_been_silent_since_the_last_epoch() {
 
 /// After a handover, the new leader reads a learner's forwarded write and a malformed packet together. The packet makes
 /// it close the link before it handles the write. It can then no longer tell that the write came from the session's
-/// home. It must drop the write, which the learner will send again, instead of refusing it with SessionMoved.
+/// location. It must drop the write, which the learner will send again, instead of refusing it with SessionMoved.
 /// Without the marked branch, invariant 15 fails (a write's reply is its true outcome).
 #[test]
 fn one_read_brings_a_request_and_a_packet_that_ends_the_link() {
     let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
     for role in [2, 3] {
         scenario(&plan, "a request of a dropped learner is lost", Invariant(15), |s| {
-            let (successor, home) = (s.roles::<2>()[1], s.roles::<4>()[role]);
-            s.connect_to(home)?;
+            let (successor, attached) = (s.roles::<2>()[1], s.roles::<4>()[role]);
+            s.connect_to(attached)?;
             s.make_leader(successor)?;
-            s.block_one_way(home, successor);
+            s.block_one_way(attached, successor);
             s.send_request(set(b"before the bad packet"));
             s.wait_ms(20)?;
-            s.append_to_held(home, &Packet::bare(PacketKind::Request, Zxid(-1)).to_bytes());
+            s.append_to_held(attached, &Packet::bare(PacketKind::Request, Zxid(-1)).to_bytes());
             s.heal_at_once();
             s.wait_ms(2_000)
         });

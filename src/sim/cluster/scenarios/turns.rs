@@ -10,14 +10,14 @@ use crate::protocol::Op;
 #[test]
 fn a_read_comes_while_its_clients_event_is_deferred() {
     scenario(&Plan { first_slice: 0, ..fault_free_plan() }, "deferred events precede a request", Invariant(9), |s| {
-        let [leader, home] = s.roles();
+        let [leader, attached] = s.roles();
         s.send_handshake(0, leader, 40_000)?;
-        s.connect_to(home)?;
+        s.connect_to(attached)?;
         s.wait_ms(50)?;
         s.request(Op::GetData { path: "/".into(), watch: true })?;
         // The shard then finds the commit and the read in one turn.
         let until = s.now_us + 20_000;
-        s.members[home].server.as_mut().unwrap().paused_until[0] = until;
+        s.members[attached].server.as_mut().unwrap().paused_until[0] = until;
         s.send_requests(0, vec![set(b"fires the watch")]);
         s.request(Op::GetData { path: "/".into(), watch: false })
     });

@@ -125,7 +125,7 @@ struct State {
     log: Vec<(Request, bool)>,
     committed: usize,
     /// The member that has the session's connection, as far as the leader knows.
-    home: Option<usize>,
+    location: Option<usize>,
     elections: u8,
     members: [Member; 3],
     conns: Vec<Conn>,
@@ -294,7 +294,7 @@ impl Order {
             (member.is_holding, member.link, member.seen) = (true, Vec::new(), member.seen.min(keeps));
         }
         s.log.truncate(keeps);
-        (s.committed, s.home, s.elections) = (keeps, None, s.elections + 1);
+        (s.committed, s.location, s.elections) = (keeps, None, s.elections + 1);
     }
 
     fn rejoin(&self, s: &mut State, at: usize) {
@@ -317,7 +317,7 @@ impl Model for Order {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let mut state = State { conns: vec![Conn::default()], home: Some(0), ..State::default() };
+        let mut state = State { conns: vec![Conn::default()], location: Some(0), ..State::default() };
         state.members[0].owner = Some(0);
         vec![state]
     }
@@ -364,9 +364,9 @@ impl Model for Order {
             Step::Order(at) => {
                 let request = *s.members[at].link.first()?;
                 s.members[at].link.remove(0);
-                let is_home = s.home.is_none_or(|home| home == at) || !self.has(Rule::LeaderChecksOwner);
-                let takes_effect = is_home || matches!(request, Request::Move { .. });
-                s.home = if takes_effect { Some(at) } else { s.home };
+                let is_located_there = s.location.is_none_or(|location| location == at) || !self.has(Rule::LeaderChecksOwner);
+                let takes_effect = is_located_there || matches!(request, Request::Move { .. });
+                s.location = if takes_effect { Some(at) } else { s.location };
                 s.log.push((request, takes_effect || self.is_close(request)));
             }
             Step::Learn(at) => self.learn(&mut s, at)?,

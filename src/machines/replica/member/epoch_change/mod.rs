@@ -13,7 +13,7 @@
 //! Apache members treat the announcement as an ordinary PING. They lose their link, disconnect their clients, and find
 //! the leader again by voting. If the leader has no quorum without them, it joins their election.
 
-pub(super) mod homes;
+pub(super) mod locations;
 pub(super) mod plan;
 pub(super) mod priority;
 mod restore;
@@ -23,7 +23,7 @@ use ringkeeper_state::mail::Service;
 use ringkeeper_wire::base::{Epoch, ServerId};
 use ringkeeper_zab::sessions::Ability;
 
-use self::homes::send_session_homes;
+use self::locations::send_session_locations;
 use super::Member;
 use super::events::Context;
 use super::handlers::FollowHandler;
@@ -87,7 +87,7 @@ impl Member {
             let is_by_priority = leader.preferred_successor(self.priority.configured, stable_ms) == Some(successor);
             self.priority.is_waived = !is_by_priority;
             // Tell the successor which member each session's client is connected to.
-            send_session_homes(successor, leader, &self.ensemble.settings, cx);
+            send_session_locations(successor, leader, &self.ensemble.settings, cx);
         }
         self.restart_role(next, successor, cx);
     }

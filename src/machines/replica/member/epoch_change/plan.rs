@@ -1,8 +1,8 @@
 //! The state of a planned epoch. `triggers.rs` decides when the leader plans an epoch by itself.
 //!
 //! A handover has two extra steps first. The leader asks the successor, whose answer shows that it is alive. Then the
-//! leader sends it the home of each session (`homes.rs`). Zab's safety depends on neither step, because the successor
-//! runs discovery and synchronization like any leader. `codec::succession` has the packets.
+//! leader sends it the location of each session (`locations.rs`). Zab's safety depends on neither step, because the
+//! successor runs discovery and synchronization like any leader. `codec::succession` has the packets.
 
 use ringkeeper_wire::base::{Epoch, Instant, ServerId};
 use ringkeeper_zab::{Leader, Learner, Learners};
@@ -143,7 +143,7 @@ impl EpochChange {
         if let Some(learners) = learners {
             cx.steps.master(|out| learners.announce(next.0, successor, out));
             // The links are about to close, so record each session's owner by server id instead of by link.
-            let servers = learners.homes();
+            let servers = learners.server_by_link();
             cx.core.sessions.table.unlink(|link| servers.get(&link).copied());
             // The next zxid rollover waits until these learners have rejoined.
             self.triggers.awaited_learners = learners.servers().map(|(_, server)| server).collect();

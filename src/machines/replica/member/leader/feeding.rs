@@ -29,11 +29,11 @@ impl SyncHandler<'_> {
             // The learner has reconnected, and has kept its clients. Their sessions are still assigned to its old link,
             // so their writes on the new link would be refused. `unlink` assigns them to the learner's server id
             // instead.
-            let server_by_link = leader.learners().homes();
+            let server_by_link = leader.learners().server_by_link();
             cx.core
                 .sessions
                 .table
-                .unlink(|old_link| server_by_link.get(&old_link).copied().filter(|home| *home == server));
+                .unlink(|old_link| server_by_link.get(&old_link).copied().filter(|location| *location == server));
         }
         assert!(!cx.steps.has_commits(), "what is committed by now must be in the lineage that is sent");
         self.master.send_proposals(cx);

@@ -35,7 +35,7 @@ use crate::replica::end_session::asked_by_operator;
 use crate::replica::member::clients::requests::{
     Entry, Request, RequestId, Requester, Requests, State, UPGRADE_ORIGIN, is_barrier, sync_answer,
 };
-use crate::replica::member::epoch_change::homes::rebind_session_to_link;
+use crate::replica::member::epoch_change::locations::rebind_session_to_link;
 use crate::replica::member::events::Context;
 use crate::replica::member::handlers::FollowHandler;
 

@@ -38,7 +38,7 @@ use super::clients::leases::LEASE_REQUEST;
 use super::election::LeaderChoice;
 use super::election::data::Eligibility;
 use super::election::epochs::EpochFiles;
-use super::epoch_change::homes::take_session_homes;
+use super::epoch_change::locations::take_session_locations;
 use super::events::Context;
 use super::handlers::{FollowHandler, LivenessHandler};
 use super::role::{Role, RoleExit};
@@ -187,7 +187,7 @@ impl Member {
             LearnerEffect::Prepare if handler.clients.is_shutting_down() => {}
             LearnerEffect::Prepare => self.epoch_change.agree_to_lead(ensemble.settings.me, &following.learner, cx),
             // In a handover, the successor learns which member each session's client is connected to.
-            LearnerEffect::Homes(homes) => take_session_homes(&homes, ensemble.settings.me, cx.core),
+            LearnerEffect::SessionLocations(locations) => take_session_locations(&locations, ensemble.settings.me, cx.core),
             LearnerEffect::Announced { epoch, successor } => {
                 handler.on_announced(Epoch(epoch), successor)?;
                 self.restart_role(Epoch(epoch), successor, cx);
