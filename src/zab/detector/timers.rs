@@ -129,7 +129,7 @@ const fn doubled(ms: u64, times: u32, times_max: u32) -> u64 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_shorter_hold_never_waits_longer_for_a_dead_majority() {
+    fn a_shorter_grace_period_never_waits_longer_for_a_dead_majority() {
         assert_eq!([5_000, 9_999, 10_000, 80_000].map(super::restart_wait_ms), [2_000, 2_000, 2_000, 72_000]);
     }
 

@@ -86,9 +86,9 @@ pub fn verdict(suspicion: &Suspicion, situation: &Situation<'_>, now: Instant) -
     // S4: of two voters, the other is the silent leader, so no voter can confirm the suspicion. With an oracle, the
     // follower leaves at once. Any learner leaves once its clients have waited for `hold_ms`.
     let oracle_decides = situation.has_oracle && situation.view.voters().count() == 2;
-    let is_hold_over = situation.is_up_to_date && now.millis_since(evidence.since) >= situation.hold_ms;
+    let is_grace_period_over = situation.is_up_to_date && now.millis_since(evidence.since) >= situation.hold_ms;
 
-    let must_leave = situation.is_elector && (is_confirmed || oracle_decides) || is_hold_over;
+    let must_leave = situation.is_elector && (is_confirmed || oracle_decides) || is_grace_period_over;
     if !must_leave && mark("a suspicion destroys nothing") { Verdict::Wait } else { Verdict::Elect(Cause::Silence) }
 }
 
@@ -222,7 +222,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn s4_a_lone_suspicion_lasts_for_the_hold_unless_an_oracle_decides() {
+    fn s4_a_lone_suspicion_lasts_for_the_grace_period_unless_an_oracle_decides() {
         let three = view_of(&[1, 2, 3], &[]);
         assert_eq!(outcome(follower(&three), OTHER, answer(PeerState::Following), 0), Some((10_000, SILENCE)));
         let two = view_of(&[1, 3], &[]);

@@ -2,7 +2,7 @@
 //! safely. `sessions.md` is its specification, and `models/` checks it.
 
 mod expiry;
-mod hold;
+mod grace_period;
 #[cfg(test)]
 pub(crate) mod models;
 mod peers;
@@ -10,7 +10,7 @@ mod send_queue;
 mod touch_record;
 
 pub use expiry::{KnownTo, UNSHARED_MS_MAX, earliest_expiry};
-pub use hold::Hold;
+pub use grace_period::GracePeriod;
 pub use peers::{Ability, Peers};
 pub use send_queue::{SendQueue, ToDriver};
 pub use touch_record::{Ensemble, TouchRecord};

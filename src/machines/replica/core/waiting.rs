@@ -17,8 +17,8 @@ pub(crate) struct ReleaseQueue {
     /// The answers to `sync` that also wait until a quorum confirms that this server still leads. These are valid
     /// indexes into `entries`, in ascending order. Empty on a learner.
     unconfirmed: VecDeque<usize>,
-    /// The answers to overtaken `sync` requests (`member/clients/hold.rs`), in zxid order. Each has the zxid of the
-    /// write that overtook its `sync`.
+    /// The answers to overtaken `sync` requests (`member/clients/grace_period.rs`), in zxid order. Each has the zxid of
+    /// the write that overtook its `sync`.
     overtaken_syncs: VecDeque<(Zxid, Answer)>,
     /// Records for the audit log, each with the zxid of its entry, in zxid order.
     audit_records: VecDeque<(Zxid, AuditedWrite)>,

@@ -143,7 +143,7 @@ impl Member {
             }
             member.review_secret(cx);
             member.tick_epoch_change(cx);
-            member.expire_client_hold(cx);
+            member.expire_grace_period(cx);
             if let Role::Leading(leader) = &mut member.role {
                 // For ClickHouse Keeper's clients: its feature flags, and a voter's request to lead.
                 keeper::tick(leader, &mut member.clients, &mut member.epoch_change, cx);
@@ -304,9 +304,9 @@ impl Member {
         core.check();
         assert!(core.proposals.unsent.is_empty(), "something was ordered and not sent");
         let serves_without_leader =
-            self.clients.service() == Service::Everybody && !self.role.is_in_epoch() && self.clients.hold.is_none();
+            self.clients.service() == Service::Everybody && !self.role.is_in_epoch() && self.clients.grace_period.is_none();
         assert!(!serves_without_leader, "clients are served without a leader");
-        assert!(self.clients.hold.is_none() || !self.role.is_in_epoch(), "a hold outlasts the beginning of an epoch");
+        assert!(self.clients.grace_period.is_none() || !self.role.is_in_epoch(), "a grace period outlasts the beginning of an epoch");
         debug_assert!(
             matches!(self.role, Role::Leading(_) | Role::Following(_)) || self.links.of_role().is_empty(),
             "a role's links are closed when it ends"

@@ -47,7 +47,7 @@ impl Member {
     /// The service to report to operators and probes. A member without a leader reports none, even if it keeps its
     /// clients.
     pub(crate) fn reported_service(&self) -> Service {
-        let awaits_election = self.clients.hold.is_some() && !self.epoch_change.is_planned();
+        let awaits_election = self.clients.grace_period.is_some() && !self.epoch_change.is_planned();
         if awaits_election || self.role.suspects_leader() { Service::Nobody } else { self.clients.service() }
     }
 

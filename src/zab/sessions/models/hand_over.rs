@@ -1,14 +1,14 @@
 //! A model of promise 6: a handover disconnects no client that would stay connected through the leader's crash.
 //!
-//! Two members keep their clients with the real [`Hold`], and go through the same events. One has lost its leader in a
-//! crash, and the other has received the announcement of a handover.
+//! Two members keep their clients with the real [`GracePeriod`], and go through the same events. One has lost its
+//! leader in a crash, and the other has received the announcement of a handover.
 
 use ringkeeper_wire::base::{Epoch, Instant};
 use ringkeeper_wire::marks;
 use stateright::{Model, Property};
 
 use super::{must_break, must_hold};
-use crate::sessions::Hold;
+use crate::sessions::GracePeriod;
 
 const NO_WORSE: &str = "clients that a crash keeps stay through a planned change";
 
@@ -19,8 +19,8 @@ struct HandOver(Option<&'static str>);
 /// `None`: the member has disconnected its clients.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct State {
-    crashed: Option<Hold>,
-    planned: Option<Hold>,
+    crashed: Option<GracePeriod>,
+    planned: Option<GracePeriod>,
     now: Instant,
     has_resumed: bool,
 }
@@ -40,11 +40,12 @@ impl Model for HandOver {
 
     fn init_states(&self) -> Vec<State> {
         let (now, mut states) = (Instant(0), Vec::new());
-        // Try each range of epochs in which clients can be kept, each length of the hold, and each announced epoch.
+        // Try each range of epochs in which clients can be kept, each length of the grace period, and each announced
+        // epoch.
         for epochs in [None, Some((2, 2)), Some((1, 2)), Some((2, i64::MAX)), Some((1, i64::MAX))] {
             for (hold_ms, next) in [0, 500, 10_000].into_iter().flat_map(|ms| [(ms, 2), (ms, 3)]) {
                 let epochs = epochs.map(|(first, last)| Epoch(first)..=Epoch(last));
-                let crashed = Hold { lost: Epoch(1), began: now, until: now.plus_ms(hold_ms), epochs, announced: None };
+                let crashed = GracePeriod { lost: Epoch(1), began: now, until: now.plus_ms(hold_ms), epochs, announced: None };
                 let mut planned = crashed.clone();
                 marks::record(self.0, || planned.announce(Epoch(next), now.plus_ms(1_000)));
                 states.push(State { crashed: Some(crashed), planned: Some(planned), now, has_resumed: false });

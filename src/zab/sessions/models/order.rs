@@ -101,7 +101,7 @@ struct Member {
     unanswered: Vec<Request>,
     /// The requests on their way to the leader.
     link: Vec<Request>,
-    /// The requests that have come during the hold. No transaction can match them.
+    /// The requests that have come during the grace period. No transaction can match them.
     held: Vec<Request>,
     /// In the order of the log.
     matches: Vec<Match>,

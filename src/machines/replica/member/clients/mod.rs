@@ -4,7 +4,7 @@
 pub(super) mod barriers;
 pub(super) mod expiry;
 pub(super) mod grants;
-mod hold;
+mod grace_period;
 pub(super) mod leases;
 pub(super) mod moves;
 pub(super) mod queue;
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use ringkeeper_state::mail::{Service, ToShard};
 use ringkeeper_state::session::LocalSessions;
 use ringkeeper_wire::base::{Instant, Origin, ServerId, SessionId, ShardId};
-use ringkeeper_zab::sessions::Hold;
+use ringkeeper_zab::sessions::GracePeriod;
 use ringkeeper_zab::{Leader, View};
 
 use self::barriers::Barriers;
@@ -49,7 +49,7 @@ pub(crate) struct Clients {
     /// The shards' requests for linearizable reads.
     pub barriers: Barriers,
     /// Set while this member keeps its clients connected between two epochs. Always `None` within an epoch.
-    pub hold: Option<Hold>,
+    pub grace_period: Option<GracePeriod>,
     /// The requests that wait for a leader, oldest first. No new request may pass them.
     pub queued: Vec<Queued>,
     /// The connection and xid of each write that was resubmitted when the last leader was lost.
@@ -74,7 +74,7 @@ impl Clients {
             moves: Moves::default(),
             grants: Grants::default(),
             barriers: Barriers::default(),
-            hold: None,
+            grace_period: None,
             queued: Vec::new(),
             resubmitted: BTreeSet::new(),
             me: settings.me,
@@ -113,7 +113,7 @@ impl Clients {
     /// Closes all client connections, and abandons any planned epoch change. A logged request may still be committed.
     pub(crate) fn disconnect_all(&mut self, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
         epoch_change.abandon();
-        self.hold = None;
+        self.grace_period = None;
         self.queued = Vec::new();
         self.requests = Requests::default();
         self.moves.abandon(cx.core);

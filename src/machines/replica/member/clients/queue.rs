@@ -73,10 +73,11 @@ impl Member {
         !self.clients.queued.is_empty() || self.lacks_leader(now)
     }
 
-    /// Whether requests must wait for a leader: in a hold, before a planned epoch, or while the leader is in doubt.
+    /// Whether requests must wait for a leader: in a grace period, before a planned epoch, or while the leader is in
+    /// doubt.
     #[inline]
     pub(in super::super) fn lacks_leader(&self, now: Instant) -> bool {
-        if self.clients.hold.is_some() || self.epoch_change.is_planned() {
+        if self.clients.grace_period.is_some() || self.epoch_change.is_planned() {
             return true;
         }
         match &self.role {

@@ -10,7 +10,7 @@
 //!
 //! A handshake may be `Held` before it is sent, and a sent sync may be `Overtaken`.
 //! A request that is still `Sent` after the member has synchronized with a leader is not in that leader's log, so it is
-//! resubmitted (`hold.rs`).
+//! resubmitted (`grace_period.rs`).
 //!
 //! Answers wait for their commit in the `ReleaseQueue`, and then go to the shards.
 

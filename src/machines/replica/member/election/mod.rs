@@ -56,8 +56,8 @@ impl Member {
             return self.take_role(leader, LeaderChoice::Appointed, cx);
         }
         self.role = Role::Looking;
-        if let Some(hold) = &mut self.clients.hold {
-            hold.on_plan_failed(); // If an epoch was announced, this election replaces it.
+        if let Some(grace) = &mut self.clients.grace_period {
+            grace.on_plan_failed(); // If an epoch was announced, this election replaces it.
         }
         core.telemetry.metrics.count(Counter::LookingCount);
         // Without a durable zxid, this server reports that it has no data to vote with.
@@ -164,7 +164,7 @@ impl Member {
             return; // The election decides again if it learns of a better leader, but this server keeps its role.
         }
         self.ensemble.voting.on_decided(leader, cx);
-        if self.clients.hold.is_none() {
+        if self.clients.grace_period.is_none() {
             self.clients.serve(Service::Nobody, cx); // Read-only clients now look for a server that has a leader.
         }
         self.take_role(leader, LeaderChoice::Elected, cx);

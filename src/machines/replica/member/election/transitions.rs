@@ -47,7 +47,7 @@ impl Member {
         self.ensemble.commits.on_epoch_begun(epoch, matches!(self.role, Role::Leading(_)), cx);
         self.learner_sync.on_epoch_begun();
         self.diagnostics.on_epoch_begun(epoch, self.ensemble.voting.leader(), &self.role, cx);
-        self.clients.carry_hold_into(epoch, &mut self.epoch_change, cx);
+        self.clients.carry_grace_period_into(epoch, &mut self.epoch_change, cx);
 
         // As on an Apache leader, replies now carry the zxid with the new epoch and counter 0, which is not a
         // transaction. Skip this if the member has rejoined an epoch whose zxids its clients have already seen.
@@ -107,14 +107,14 @@ impl Member {
             return;
         }
         if !role_exit.may_hold_clients {
-            self.clients.hold = None;
-        } else if let Some(hold) = &mut self.clients.hold {
-            hold.on_plan_failed(); // Rule H2: if a handover fails, the clients keep waiting through the election.
+            self.clients.grace_period = None;
+        } else if let Some(grace) = &mut self.clients.grace_period {
+            grace.on_plan_failed(); // Rule H2: if a handover fails, the clients keep waiting through the election.
         } else {
-            let hold = self.take_or_begin_client_hold(cx);
-            self.clients.hold = (!hold.is_over(cx.now.mono)).then_some(hold);
+            let grace = self.take_or_begin_grace_period(cx);
+            self.clients.grace_period = (!grace.is_over(cx.now.mono)).then_some(grace);
             let was_serving_learner = !self.role.leads() && self.role.is_in_epoch();
-            if self.clients.hold.is_some() || was_serving_learner {
+            if self.clients.grace_period.is_some() || was_serving_learner {
                 // Forget which other member each session is connected to, because clients may reconnect elsewhere
                 // during the election.
                 cx.core.sessions.table.forget_remote_owners();
@@ -138,7 +138,7 @@ impl Member {
         self.ensemble.voting.pause_after_lost_role(cx.now.mono);
         self.diagnostics.on_role_lost(why, cx.now);
         self.end_role(cx);
-        if self.clients.hold.is_some() {
+        if self.clients.grace_period.is_some() {
             self.epoch_change.abandon();
             self.clients.keep_requests_for_next_epoch(cx);
         } else {

@@ -6,9 +6,9 @@
 //! 2. It announces the new epoch with a special PING, and closes its links. Then it or its successor starts to lead.
 //! 3. The learners join in the usual way: they reconnect, accept the epoch, synchronize, and acknowledge NEWLEADER.
 //!
-//! Clients wait in a hold, as they do during an election (`clients/hold.rs`). If the plan fails, they keep waiting
-//! through the election that follows. An observer changes epoch right after its observer master, and may need several
-//! attempts to connect.
+//! Clients wait in a grace period, as they do during an election (`clients/grace_period.rs`). If the plan fails, they
+//! keep waiting through the election that follows. An observer changes epoch right after its observer master, and may
+//! need several attempts to connect.
 //!
 //! Apache members treat the announcement as an ordinary PING. They lose their link, disconnect their clients, and find
 //! the leader again by voting. If the leader has no quorum without them, it joins their election.
@@ -95,10 +95,10 @@ impl Member {
     /// Ends the role, and starts the next role once the disk is idle. Clients wait as in an election (rule H1).
     /// `successor` leads the epoch `next`. If it is `None`, the current leader stays.
     pub(super) fn restart_role(&mut self, next: Epoch, successor: Option<ServerId>, cx: &mut Context<'_>) {
-        let mut hold = self.take_or_begin_client_hold(cx);
+        let mut grace = self.take_or_begin_grace_period(cx);
         let plan = self.epoch_change.plan(cx.now.mono);
-        hold.announce(next, plan.end(&self.ensemble.settings));
-        self.clients.hold = Some(hold);
+        grace.announce(next, plan.end(&self.ensemble.settings));
+        self.clients.grace_period = Some(grace);
         self.epoch_change.announce(next, successor, self.role.learners(), cx);
         // An observer that changed its observer master would lose its clients (`Member::follow`).
         self.ensemble.connector.keep_master();
@@ -113,9 +113,9 @@ impl FollowHandler<'_> {
     pub(super) fn on_announced(&mut self, next: Epoch, successor: Option<ServerId>) -> Result<(), RoleExit> {
         // The plan is for members with clients to keep. A member qualifies if it is serving. It also qualifies if its
         // clients are still waiting from the previous planned change, the one into the epoch that now ends.
-        let can_follow = match &self.clients.hold {
+        let can_follow = match &self.clients.grace_period {
             None => self.clients.service() == Service::Everybody,
-            Some(hold) => hold.announced == Some(self.following.epoch()),
+            Some(grace) => grace.announced == Some(self.following.epoch()),
         };
         if !can_follow {
             // This member leaves the plan, but needs no election to find a successor that was named.

@@ -150,17 +150,17 @@ impl Member {
         self.clients.renew_lease_as_leader(leader, cx);
         let serves = self.ensemble.settings.leader_serves || self.ensemble.settings.view.voters().count() == 1;
         if !serves && self.clients.service() == Service::Everybody {
-            self.clients.give_up_hold("this server leads, and leaderServes is off", &mut self.epoch_change, cx);
+            self.clients.give_up_grace_period("this server leads, and leaderServes is off", &mut self.epoch_change, cx);
         }
         let is_tree_wrong = self.ensemble.trust.better_voter().is_some();
         if is_tree_wrong {
-            self.clients.give_up_hold("this server's tree is wrong", &mut self.epoch_change, cx);
+            self.clients.give_up_grace_period("this server's tree is wrong", &mut self.epoch_change, cx);
         }
         self.ensemble.review_ttl_creates(leader, self.shared_secret.as_ref(), cx.core);
         // Decide whether to advertise ClickHouse Keeper's write operations, before clients connect.
         keeper::tick(leader, &mut self.clients, &mut self.epoch_change, cx);
         self.clients.serve(if serves && !is_tree_wrong { Service::Everybody } else { Service::Nobody }, cx);
-        self.end_hold(epoch, cx);
+        self.end_grace_period(epoch, cx);
     }
 
     /// Handles a new connection on the quorum port.

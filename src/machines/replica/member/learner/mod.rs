@@ -109,7 +109,7 @@ impl Member {
         learner.trailer = IdentityTrailer { identity: self.ensemble.identity(), disputed };
         // The Zab learner only enforces `syncLimit`. `liveness.rs` handles shorter silences.
         learner.set_timeout(settings.sync_ms());
-        learner.holds_clients = self.clients.hold.is_some();
+        learner.holds_clients = self.clients.grace_period.is_some();
         let mut connection = LeaderConnection::new(attempts, choice);
         connection.connect_when_due(&mut self.links, self.ensemble.voting.link_ids(), cx);
         self.forget_masters_request();
@@ -222,7 +222,7 @@ impl Member {
         if let Some(following) = self.role.following() {
             following.serve_observers(&self.ensemble, cx);
         }
-        self.end_hold(epoch, cx);
+        self.end_grace_period(epoch, cx);
         if let Some(mut handler) = self.follow_handler() {
             let for_observer = None;
             handler.request_lease(for_observer, cx);

@@ -3,7 +3,7 @@
 //! The leader sends TRUNC to its last commit, and then those proposals again. A leader never drops a proposal within
 //! its epoch, so the follower need not truncate them: it only acknowledges the proposals once more.
 //!
-//! This applies only to a follower that has kept its clients connected in a hold.
+//! This applies only to a follower that has kept its clients connected in a grace period.
 
 use std::collections::VecDeque;
 
@@ -31,7 +31,7 @@ impl FollowHandler<'_> {
         // Rule C4: with early commits, this follower may have committed more than the leader, and keeps
         // those commits.
         let has_committed_early = cx.core.zxids.committed > truncate_zxid.max(epoch.begin());
-        let holds_clients = self.clients.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch));
+        let holds_clients = self.clients.grace_period.as_ref().is_some_and(|grace| grace.leads_to(epoch));
         let will_be_repeated = Epoch::of(last_zxid) == epoch && truncate_zxid < last_zxid;
         let may_keep_commits = || !has_committed_early || mark("a returning follower keeps its early commits");
         let is_reconfiguring = || self.ensemble.views().next.is_some();

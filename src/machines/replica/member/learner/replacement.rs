@@ -43,7 +43,7 @@ impl FollowHandler<'_> {
         self.following.digests.on_snapshot();
         self.ensemble.trust.on_snapshot();
         cx.core.replace(loaded.into(), cx.out);
-        self.clients.give_up_hold(REPLACED, epoch_change, cx);
+        self.clients.give_up_grace_period(REPLACED, epoch_change, cx);
         reset_derived_state(self.ensemble, self.learner_sync, cx);
         cx.steps.learner(|out| self.following.learner.on_streamed(&bytes[consumed_bytes..], cx.now.mono, out));
         Ok(())
@@ -129,7 +129,7 @@ impl Member {
     }
 
     fn on_state_replaced(&mut self, cx: &mut Context<'_>) {
-        self.clients.give_up_hold(REPLACED, &mut self.epoch_change, cx);
+        self.clients.give_up_grace_period(REPLACED, &mut self.epoch_change, cx);
         reset_derived_state(&mut self.ensemble, &mut self.learner_sync, cx);
     }
 

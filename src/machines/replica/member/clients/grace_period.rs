@@ -1,11 +1,12 @@
-//! Begins and ends a member's hold, and decides in which epochs the waiting clients may continue (`zab/sessions.md`).
+//! Begins and ends a member's grace period, and decides in which epochs the waiting clients may continue
+//! (`zab/sessions.md`).
 //!
 //! Once the member has joined the next epoch, its log shows which of its earlier requests took effect. Those are
 //! answered from the log, and the others are resubmitted. The shards see one continuous stream of commits, so no watch
 //! event is lost. They keep serving reads for as long as their lease lasts.
 //!
-//! A hold needs a leader that logs each move. Otherwise the member could resubmit the writes of a client that has long
-//! since reconnected elsewhere.
+//! A grace period needs a leader that logs each move. Otherwise the member could resubmit the writes of a client that
+//! has long since reconnected elsewhere.
 //!
 //! A `sync` leaves no trace in the log. Suppose that this member forwarded a `sync` and then a write, and only the
 //! write came back before the leader was lost. The `sync` is then called *overtaken*. If it were resubmitted, its
@@ -20,7 +21,7 @@ use ringkeeper_wire::base::{Epoch, Instant, Origin, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::detector::timers;
-use ringkeeper_zab::sessions::{Ability, Hold};
+use ringkeeper_zab::sessions::{Ability, GracePeriod};
 
 use super::Clients;
 use super::queue::Queued;
@@ -41,16 +42,17 @@ const WHOLE_LOG: Zxid = Zxid(i64::MAX);
 const UNIQUE_SERVER_IDS: std::ops::Range<i64> = 0..i64::MAX;
 
 impl Member {
-    /// Returns the hold for the role that is about to end. The hold is already over if the clients cannot be kept.
-    pub(in super::super) fn take_or_begin_client_hold(&mut self, cx: &Context<'_>) -> Hold {
-        if let Some(hold) = self.clients.hold.take() {
-            return hold;
+    /// Returns the grace period for the role that is about to end. The grace period is already over if the clients
+    /// cannot be kept.
+    pub(in super::super) fn take_or_begin_grace_period(&mut self, cx: &Context<'_>) -> GracePeriod {
+        if let Some(grace) = self.clients.grace_period.take() {
+            return grace;
         }
         if let Role::Following(following) = &self.role {
             let first_epoch = self.clients.first_epoch_for_learner(following, &self.ensemble, cx.core);
             // The clients have been waiting since the leader fell silent.
             let waits_since = following.suspicion.since().unwrap_or(cx.now.mono);
-            return self.clients.new_hold(following.epoch(), first_epoch, waits_since, &self.ensemble, cx.now.mono);
+            return self.clients.new_grace_period(following.epoch(), first_epoch, waits_since, &self.ensemble, cx.now.mono);
         }
         // This server leads. It keeps no clients through an election if its disk is stalled, or in the middle of a
         // restore or a reconfiguration. A parked `reconfig` still waits for new voters, and a committed `reconfig` may
@@ -62,32 +64,32 @@ impl Member {
         let lost = self.data.epochs.current();
         let keeps_clients = !is_busy && mark("a deposed leader holds its clients");
         let first_epoch = keeps_clients.then(|| lost.next());
-        self.clients.new_hold(lost, first_epoch, cx.now.mono, &self.ensemble, cx.now.mono)
+        self.clients.new_grace_period(lost, first_epoch, cx.now.mono, &self.ensemble, cx.now.mono)
     }
 
-    /// Disconnects the clients when the hold times out. Gives up sooner if so many voters are down that no quorum is
-    /// possible, and they have had time to restart.
-    pub(in super::super) fn expire_client_hold(&mut self, cx: &mut Context<'_>) {
-        let Some(hold) = &self.clients.hold else { return };
+    /// Disconnects the clients when the grace period times out. Gives up sooner if so many voters are down that no
+    /// quorum is possible, and they have had time to restart.
+    pub(in super::super) fn expire_grace_period(&mut self, cx: &mut Context<'_>) {
+        let Some(grace) = &self.clients.grace_period else { return };
         let may_quorum_run =
             || self.ensemble.settings.view.has_quorum_of(|id| !self.ensemble.voting.mesh().is_down(id));
         let restart_wait_ms = timers::restart_wait_ms(self.ensemble.tuning.hold_ms);
-        let is_quorum_impossible = cx.now.mono.millis_since(hold.began) >= restart_wait_ms && !may_quorum_run();
-        if is_quorum_impossible || hold.is_over(cx.now.mono) {
-            self.clients.give_up_hold("no leader was found in time", &mut self.epoch_change, cx);
+        let is_quorum_impossible = cx.now.mono.millis_since(grace.began) >= restart_wait_ms && !may_quorum_run();
+        if is_quorum_impossible || grace.is_over(cx.now.mono) {
+            self.clients.give_up_grace_period("no leader was found in time", &mut self.epoch_change, cx);
         } else if matches!(self.role, Role::Looking) {
-            // Repeat connection attempts that hang, to notice a recovered network before the hold ends.
+            // Repeat connection attempts that hang, to notice a recovered network before the grace period ends.
             self.ensemble.voting.redial_hanging(cx);
         }
     }
 
-    /// Ends the hold when `epoch` has started, and submits the requests that have waited.
-    pub(in super::super) fn end_hold(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
-        let Some(hold) = self.clients.hold.take() else { return };
-        assert!(hold.leads_to(epoch), "clients go on in an epoch that was not checked");
-        let waited_ms = cx.now.mono.millis_since(hold.began);
+    /// Ends the grace period when `epoch` has started, and submits the requests that have waited.
+    pub(in super::super) fn end_grace_period(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        let Some(grace) = self.clients.grace_period.take() else { return };
+        assert!(grace.leads_to(epoch), "clients go on in an epoch that was not checked");
+        let waited_ms = cx.now.mono.millis_since(grace.began);
         tracing::info!(waited_ms, held = self.clients.queued.len(), "serving the waiting clients under the new leader");
-        let is_planned = hold.announced == Some(epoch);
+        let is_planned = grace.announced == Some(epoch);
         if !is_planned {
             cx.core.telemetry.metrics.count_extra(Extra::ElectionsHeld);
         }
@@ -101,9 +103,9 @@ impl Member {
             self.clients.leases.resend_touches(following, cx.core);
         }
         // Rule O5: resubmit the requests that are not in the leader's log, in order, before those queued during the
-        // hold.
+        // grace period.
         let (unanswered, mut closed) = self.clients.requests.take_unanswered();
-        if !is_planned && epoch > hold.lost {
+        if !is_planned && epoch > grace.lost {
             self.clients.close_twice_lost(&unanswered, &mut closed, cx);
         }
         self.clients.queued.splice(..0, unanswered.into_iter().filter_map(Queued::of));
@@ -181,16 +183,16 @@ impl Clients {
         trusts_ability && has_own_id && !awaits_reconfig && mark("clients are held for the same epoch")
     }
 
-    /// Creates the hold after the epoch `lost`. `first_epoch` is the first epoch in which the clients may continue, if
-    /// there is any. The hold's timeout counts from `waits_since`.
-    fn new_hold(
+    /// Creates the grace period after the epoch `lost`. `first_epoch` is the first epoch in which the clients may
+    /// continue, if there is any. The grace period's timeout counts from `waits_since`.
+    fn new_grace_period(
         &self,
         lost: Epoch,
         first_epoch: Option<Epoch>,
         waits_since: Instant,
         ensemble: &Ensemble,
         now: Instant,
-    ) -> Hold {
+    ) -> GracePeriod {
         // Several epochs may pass before this member rejoins. Its clients can continue only if the leaders of all those
         // epochs logged moves. Any voter may have led, so all must have that ability. Otherwise the clients can
         // continue in the very next epoch at the latest.
@@ -202,24 +204,24 @@ impl Clients {
         // No client stays for longer than `syncLimit` without a quorum (invariant 38).
         let sync_limit_end = self.leases.quorum_confirmed_at().plus_ms(ensemble.settings.sync_ms());
         let until = waits_since.plus_ms(ensemble.tuning.hold_ms).min(sync_limit_end);
-        Hold { lost, began: now, until, epochs, announced: None }
+        GracePeriod { lost, began: now, until, epochs, announced: None }
     }
 
-    /// Prepares the unanswered requests for the hold, after the role has ended.
+    /// Prepares the unanswered requests for the grace period, after the role has ended.
     pub(crate) fn keep_requests_for_next_epoch(&mut self, cx: &mut Context<'_>) {
         self.requests.on_role_ended(cx.core);
         // On a former leader, some answers were waiting for a quorum to confirm that it still leads. That will not
         // happen now, so their connections are closed below.
         let unconfirmed = cx.core.release_queue.take_unconfirmed();
         self.answer_overtaken_syncs(cx.core.zxids.committed, cx.core);
-        // A barrier has no connection. `end_hold` resubmits it.
+        // A barrier has no connection. `end_grace_period` resubmits it.
         for answer in unconfirmed.into_iter().filter(|answer| !is_barrier(answer.to)) {
             cx.core.answer_now(answer.to, AnswerKind::Hangup, cx.out);
         }
     }
 
-    pub(crate) fn give_up_hold(&mut self, why: &str, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
-        if self.hold.is_some() {
+    pub(crate) fn give_up_grace_period(&mut self, why: &str, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
+        if self.grace_period.is_some() {
             if self.service() == Service::Everybody {
                 tracing::warn!(code = "RK3105", why, "stopped waiting for a leader: disconnecting the waiting clients");
             }
@@ -229,9 +231,9 @@ impl Clients {
 
     /// Disconnects the held clients unless they may continue in `epoch`. Call before the shards receive the last
     /// commits of the previous epoch.
-    pub(crate) fn carry_hold_into(&mut self, epoch: Epoch, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
-        if !self.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch)) {
-            return self.give_up_hold(
+    pub(crate) fn carry_grace_period_into(&mut self, epoch: Epoch, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
+        if !self.grace_period.as_ref().is_some_and(|grace| grace.leads_to(epoch)) {
+            return self.give_up_grace_period(
                 "the journal does not show whether the clients have reconnected to other members",
                 epoch_change,
                 cx,

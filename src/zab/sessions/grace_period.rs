@@ -1,4 +1,5 @@
-//! The hold: between epochs, a member keeps its clients connected until it can serve them again or a deadline passes.
+//! The grace period: between epochs, a member keeps its clients connected until it can serve them again or a deadline
+//! passes.
 //!
 //! A session may move to another member meanwhile. So the member can resume serving only in an epoch in which it learns
 //! of every such move.
@@ -9,10 +10,10 @@ use ringkeeper_wire::base::{Epoch, Instant};
 use ringkeeper_wire::marks::mark;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Hold {
+pub struct GracePeriod {
     /// The epoch that this member was last in.
     pub lost: Epoch,
-    /// When the hold began.
+    /// When the grace period began.
     pub began: Instant,
     /// The deadline, at which the clients are disconnected.
     pub until: Instant,
@@ -24,14 +25,14 @@ pub struct Hold {
     pub announced: Option<Epoch>,
 }
 
-impl Hold {
-    /// Also allows the announced epoch `next`, and extends the deadline to `at_least`. Never shortens the hold.
+impl GracePeriod {
+    /// Also allows the announced epoch `next`, and extends the deadline to `at_least`. Never shortens the grace period.
     pub fn announce(&mut self, next: Epoch, at_least: Instant) {
         let is_longer = self.until > at_least && mark("a planned epoch holds as long as an election");
         (self.announced, self.until) = (Some(next), if is_longer { self.until } else { at_least });
     }
 
-    /// The announced leader has failed, so its epoch is forgotten. The hold continues through the election that
+    /// The announced leader has failed, so its epoch is forgotten. The grace period continues through the election that
     /// follows. Only tests clear `epochs` here.
     pub fn on_plan_failed(&mut self) {
         if self.announced.take().is_some() && !mark("a failed plan becomes an election") {
