@@ -4,7 +4,7 @@ use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::{Audited, ToShard};
 use ringkeeper_wire::base::{Instant, ShardId, Zxid};
 
-use super::{PeerEffect, ReloadOrder, ReloadResult, StretchEffect, StretchNews};
+use super::{PeerEffect, ReloadOrder, ReloadResult, RangeEffect, RangeNews};
 
 /// Why the server must stop.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,13 +25,13 @@ pub enum Reload {
 #[derive(Debug)]
 pub enum ReadEffect {
     /// A range of the journal, for a learner.
-    Stretch(StretchEffect),
+    JournalRange(RangeEffect),
     /// The whole state, to replace the one in memory.
     Reload(Box<ReloadOrder>),
 }
 
 pub enum ReadNews {
-    Stretch(StretchNews),
+    JournalRange(RangeNews),
     Reloaded(Box<ReloadResult>),
 }
 

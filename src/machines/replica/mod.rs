@@ -44,7 +44,7 @@ use member::{Member, Turn};
 pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
     BackupFacts, BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, NewEnsemble, NoMedia, NoRecovery,
-    OldPurge, REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect, StretchNews, StretchOrder,
+    OldPurge, REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, JournalRange, RangeEffect, RangeNews, StretchOrder,
     Survivor, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
 };
 use ringkeeper_state::journal::{DiskEffect, DiskNews, JournalProgress};
@@ -290,8 +290,8 @@ impl Replica {
         self.member.as_ref()?.ensemble.commits.missing()
     }
 
-    /// Lets the member set its files aside and follow a leader that lacks its [`Replica::missing_writes`]. Returns those
-    /// writes. If there are none, nothing changes.
+    /// Lets the member set its files aside and follow a leader that lacks its [`Replica::missing_writes`]. Returns
+    /// those writes. If there are none, nothing changes.
     pub fn rejoin(&mut self, now: Now, out: &mut Effects) -> Option<MissingWrites> {
         self.member.as_mut()?.on_rejoin(&mut Turn { core: &mut self.core, now, out })
     }
@@ -326,7 +326,7 @@ impl Replica {
     pub fn on_read(&mut self, news: ReadNews, now: Now, out: &mut Effects) {
         let (member, turn) = (self.member.as_mut().expect(STANDALONE), &mut Turn { core: &mut self.core, now, out });
         match news {
-            ReadNews::Stretch(news) => member.on_stretch(news, turn),
+            ReadNews::JournalRange(news) => member.on_range(news, turn),
             ReadNews::Reloaded(reloaded) => member.on_reloaded(*reloaded, turn),
         }
     }

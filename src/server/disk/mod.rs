@@ -14,7 +14,7 @@
 //! | `packer.rs`, `segment_file.rs` | task `journal-packer` | packs closed segments; reads and unpacks them |
 //! | `reusable.rs` | | keeps the file that packing frees for the next segment |
 //! | `read_throttle.rs`, `write_throttle.rs` | | make background reads and bulk writes give way to the journal |
-//! | `stretches.rs` | task `journal-reader` | reads the journal for learners |
+//! | `ranges.rs` | task `journal-reader` | reads the journal for learners |
 //! | `epochs.rs`, `dynamic_config.rs` | `epochs` | a member's epochs, lists of servers and key |
 //! | `progress.rs`, `identity.rs` | `scribe` | the files `has-journal` and `identity` |
 //! | `loss_monitor.rs` | `data-watch` | stops the server when its files vanish |
@@ -51,6 +51,6 @@ pub(crate) mod segment_file;
 pub(crate) mod set_aside;
 mod snapshot_check;
 mod snapshot_load;
-pub(crate) mod stretches;
+pub(crate) mod ranges;
 mod write_throttle;
 pub(crate) mod writer_log;

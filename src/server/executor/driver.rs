@@ -47,7 +47,7 @@ use crate::clients::sockets::ClientSockets;
 use crate::disk::audit_log::AuditLog;
 use crate::disk::effects::DiskPort;
 use crate::disk::progress::Ledger;
-use crate::disk::stretches::JournalReader;
+use crate::disk::ranges::JournalReader;
 use crate::disk::writer_log::WriterLog;
 use crate::peers::{self, Peers};
 use crate::start::host::Board;
@@ -522,7 +522,7 @@ impl Driver {
         }
         for news in replica.journal_reader.iter().flat_map(JournalReader::take_news) {
             did_work = true;
-            replica.machine.on_read(ReadNews::Stretch(news), now, out);
+            replica.machine.on_read(ReadNews::JournalRange(news), now, out);
         }
         if replica.disk.reloads.has_news() {
             did_work = true;
@@ -563,7 +563,7 @@ impl Driver {
         }
         for effect in self.replica_out.reads.drain(..) {
             match effect {
-                ReadEffect::Stretch(effect) => {
+                ReadEffect::JournalRange(effect) => {
                     replica.journal_reader.as_ref().expect("only members of an ensemble have learners").submit(effect)
                 }
                 ReadEffect::Reload(order) => replica.disk.reloads.submit(*order),

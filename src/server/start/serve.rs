@@ -33,7 +33,7 @@ use crate::disk::epochs;
 use crate::disk::files::{DataDirs, Lock, LockError};
 use crate::disk::loss_monitor::LossMonitor;
 use crate::disk::room::{RETRY_PAUSE, is_out_of_space};
-use crate::disk::stretches::{self, JournalReader};
+use crate::disk::ranges::{self, JournalReader};
 use crate::disk::writer_log;
 use crate::executor::backend::IoBackend;
 use crate::executor::calls::MachineCalls;
@@ -537,7 +537,7 @@ fn join_ensemble(
     .with_local_users(peers::LocalUsers::read())
     .with_rebinder(rebinder)
     .with_sasl(setup.guard.as_ref().map(|settings| peers::SaslGuard::start(settings, tickets, wake)).transpose()?);
-    Ok(Some((peers, stretches::add(bulk, dirs.clone(), wake.clone()))))
+    Ok(Some((peers, ranges::add(bulk, dirs.clone(), wake.clone()))))
 }
 
 /// The parts that move to one executor's thread.

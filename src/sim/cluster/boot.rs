@@ -251,7 +251,7 @@ impl<M: Machine> Cluster<M> {
         this.incarnation += 1;
         this.is_powered_off = stop == Stop::PowerFailure;
         this.early_reported_epochs.clear();
-        this.stretches.clear();
+        this.ranges.clear();
         this.early_reported_batches.clear();
         this.snapshot_was_dropped = false;
         this.file_faults.kept = Default::default();

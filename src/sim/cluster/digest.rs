@@ -26,7 +26,7 @@ impl RunDigest {
             }
         }
         // These may come at any place in their lists.
-        let (mut succession, mut rewind, mut room, mut stretches, mut reload) = (None, None, None, Vec::new(), None);
+        let (mut succession, mut rewind, mut room, mut ranges, mut reload) = (None, None, None, Vec::new(), None);
         for effect in &effects.disk {
             match effect {
                 DiskEffect::WriteBatch(batch) => (batch.segment.0, batch.offset, &batch.bytes).hash(hasher),
@@ -39,11 +39,11 @@ impl RunDigest {
         }
         for effect in &effects.reads {
             match effect {
-                ReadEffect::Stretch(it) => stretches.push(it),
+                ReadEffect::JournalRange(it) => ranges.push(it),
                 ReadEffect::Reload(it) => reload = Some(it.what),
             }
         }
-        format!("{succession:?}{rewind:?}{room:?}{stretches:?}{reload:?}").hash(hasher);
+        format!("{succession:?}{rewind:?}{room:?}{ranges:?}{reload:?}").hash(hasher);
     }
 
     pub(super) fn add_replies(&mut self, now: u64, connection: u64, bytes: &[u8]) {

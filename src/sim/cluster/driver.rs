@@ -5,7 +5,7 @@
 
 use ringkeeper_machines::replica;
 use ringkeeper_machines::replica::{
-    EpochFile, PeerEffect, PeerNews, ReadEffect, ReadNews, ReloadOrder, Stretch, StretchEffect, StretchNews,
+    EpochFile, PeerEffect, PeerNews, ReadEffect, ReadNews, ReloadOrder, JournalRange, RangeEffect, RangeNews,
 };
 use ringkeeper_state::journal::{Batch, DiskEffect, DiskNews};
 use ringkeeper_state::mail::{ToReplica, ToShard};
@@ -199,7 +199,7 @@ impl<M: Machine> Cluster<M> {
         let mut reload = None;
         for effect in out.reads {
             match effect {
-                ReadEffect::Stretch(effect) => self.stretch_effect(member, effect),
+                ReadEffect::JournalRange(effect) => self.range_effect(member, effect),
                 ReadEffect::Reload(order) => reload = Some(order),
             }
         }
@@ -501,29 +501,29 @@ fn failure() -> DiskNews {
     DiskNews::Failed("invented failure".into())
 }
 
-/// Simulates the thread that reads a stretch of the journal for a learner.
+/// Simulates the thread that reads a range of the journal for a learner.
 impl<M: Machine> Cluster<M> {
-    fn stretch_effect(&mut self, member: usize, effect: StretchEffect) {
+    fn range_effect(&mut self, member: usize, effect: RangeEffect) {
         self.trace(|| format!("member {member}: {effect:?}"));
         let prefers_snapshots = self.is_sabotaged(Sabotage::PrefersSnapshots);
-        let stretches = &mut self.members[member].stretches;
+        let ranges = &mut self.members[member].ranges;
         let link = match effect {
-            StretchEffect::Read(mut order) => {
+            RangeEffect::Read(mut order) => {
                 if prefers_snapshots {
                     order.bytes_max = order.bytes_max.min(1000);
                 }
                 let link = order.link;
-                stretches.insert(link, Stretch::new(order));
+                ranges.insert(link, JournalRange::new(order));
                 link
             }
-            StretchEffect::ReadOn { link } => {
-                if let Some(stretch) = stretches.get_mut(&link) {
-                    stretch.read_on();
+            RangeEffect::ReadOn { link } => {
+                if let Some(range) = ranges.get_mut(&link) {
+                    range.read_on();
                 }
                 link
             }
-            StretchEffect::Forget { link } => {
-                stretches.remove(&link);
+            RangeEffect::Forget { link } => {
+                ranges.remove(&link);
                 return;
             }
         };
@@ -531,23 +531,23 @@ impl<M: Machine> Cluster<M> {
         self.schedule_for_member(member, latency, MemberEvent::ReadJournalRange(link));
     }
 
-    /// Reads the next part of a stretch, and passes the result to the replica.
+    /// Reads the next part of a range, and passes the result to the replica.
     fn read_journal_range(&mut self, member: usize, link: LinkId) -> Result<(), Failure> {
-        let Member { disk, epochs, stretches, .. } = &mut self.members[member];
-        let Some(stretch) = stretches.get_mut(&link) else { return Ok(()) };
-        let news = stretch.step(&MemberMedia { disk, epochs });
-        if stretch.is_busy() {
+        let Member { disk, epochs, ranges, .. } = &mut self.members[member];
+        let Some(range) = ranges.get_mut(&link) else { return Ok(()) };
+        let news = range.step(&MemberMedia { disk, epochs });
+        if range.is_busy() {
             let latency = self.disk_latency(member);
             self.schedule_for_member(member, latency, MemberEvent::ReadJournalRange(link));
-        } else if stretch.is_over() {
-            stretches.remove(&link);
+        } else if range.is_over() {
+            ranges.remove(&link);
         }
-        if let Some(StretchNews::Refused { why, .. }) = &news {
-            self.check_refused_stretch(member, link, why)?;
+        if let Some(RangeNews::Refused { why, .. }) = &news {
+            self.check_refused_range(member, link, why)?;
         }
         match news {
             Some(news) => self.replica_turn(member, |machine, now, out| {
-                machine.on_read(ReadNews::Stretch(news), now, out);
+                machine.on_read(ReadNews::JournalRange(news), now, out);
                 machine.on_turn_end(now, out);
             }),
             None => Ok(()),

@@ -256,7 +256,7 @@ impl<M: Machine> Cluster<M> {
     /// Called when `master` refuses to synchronize a learner from its journal, and will send a snapshot instead. A
     /// snapshot disconnects the learner's clients. In an election run, a learner misses only a few transactions. So if
     /// the learner has clients, the reason `why` must not be the size of those transactions.
-    pub(super) fn check_refused_stretch(&self, master: usize, link: LinkId, why: &str) -> Result<(), Failure> {
+    pub(super) fn check_refused_range(&self, master: usize, link: LinkId, why: &str) -> Result<(), Failure> {
         let Some((wire, end)) = self.network.find(master, link) else { return Ok(()) };
         let learner = self.network.wires[&wire].ends[1 - end].member;
         let mut links = self.connections.values().filter(|it| it.member == learner).map(|it| &it.link);

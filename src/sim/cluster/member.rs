@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ringkeeper_machines::replica::{EpochFile, Lists, Stretch};
+use ringkeeper_machines::replica::{EpochFile, Lists, JournalRange};
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::journal::BatchId;
 use ringkeeper_state::mail::{ToReplica, ToShard};
@@ -172,7 +172,7 @@ pub(super) struct Member<M> {
     /// Epochs that were reported as written too early (sabotage), and that the replica has not received yet.
     pub early_reported_epochs: VecDeque<(EpochFile, i64)>,
     /// The ranges of the journal that are being read for learners.
-    pub stretches: BTreeMap<LinkId, Stretch>,
+    pub ranges: BTreeMap<LinkId, JournalRange>,
     /// Batches that were reported as written too early (sabotage).
     pub early_reported_batches: BTreeSet<BatchId>,
     /// A snapshot that replaces the member's data was reported as written, but is not on the disk (sabotage).
@@ -222,7 +222,7 @@ impl<M> Member<M> {
             disk: Disk::default(),
             epochs: EpochFiles::default(),
             early_reported_epochs: VecDeque::new(),
-            stretches: BTreeMap::new(),
+            ranges: BTreeMap::new(),
             early_reported_batches: BTreeSet::new(),
             snapshot_was_dropped: false,
             clock: Clock::draw(plan.clock_skew, rng),

@@ -1,11 +1,11 @@
 //! Sends a synchronization to a learner at the speed of its link, and queues later packets behind it.
 //!
-//! The data is a snapshot, a DIFF from memory, or a stretch of the journal. It can be too large to buffer, so it is
+//! The data is a snapshot, a DIFF from memory, or a range of the journal. It can be too large to buffer, so it is
 //! produced only as fast as the socket drains. Proposals, commits and NEWLEADER wait in the *backlog*. The learner
 //! sends nothing meanwhile, so a draining socket counts as its sign of life.
 //!
 //! A snapshot is taken from memory, which includes uncommitted proposals. So it is sent only once all its transactions
-//! are committed. A stretch is sent only once it is *proven*, that is, verified to be complete on disk. Until then a
+//! are committed. A range is sent only once it is *proven*, that is, verified to be complete on disk. Until then a
 //! snapshot can still replace it.
 //!
 //! If too much queues behind NEWLEADER, that part is dropped, and the synchronization is *shortened*: the learner
@@ -13,7 +13,7 @@
 //! the link is faster than the writes.
 //!
 //! The effect `TellDrained` asks the caller for `on_drained` when the socket has taken all data. `ReadOn` asks it for
-//! the next piece of the stretch.
+//! the next piece of the range.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -53,7 +53,7 @@ pub(super) struct Backlog {
 enum SyncSource {
     /// Sending starts when `awaited_commit` is committed, which is then set to `None`.
     Snapshot { awaited_commit: Option<Zxid>, stream: Box<dyn Iterator<Item = Bytes> + Send> },
-    /// `first_packet` opens the synchronization. It is sent, and becomes `None`, when the stretch is
+    /// `first_packet` opens the synchronization. It is sent, and becomes `None`, when the range is
     /// proven.
     JournalRange { first_packet: Option<Bytes>, is_all_sent: bool },
 }
@@ -117,13 +117,13 @@ impl Learners {
         }
     }
 
-    /// Queues a stretch of the journal, which the caller proves and reads: `first_packet`, then what the caller
+    /// Queues a range of the journal, which the caller proves and reads: `first_packet`, then what the caller
     /// reads. Later packets wait behind it.
-    pub fn await_stretch(&mut self, link: LinkId, first_packet: Bytes) {
+    pub fn await_range(&mut self, link: LinkId, first_packet: Bytes) {
         self.start_backlog(link, SyncSource::JournalRange { first_packet: Some(first_packet), is_all_sent: false });
     }
 
-    /// Queues committed transactions, behind the stretch if there is one. Each of the `chunks` has whole packets, and is
+    /// Queues committed transactions, behind the range if there is one. Each of the `chunks` has whole packets, and is
     /// encoded when the learner has taken the one before. Later packets wait behind them.
     pub fn feed_diff<E: From<MasterEffect>>(
         &mut self,
@@ -132,7 +132,7 @@ impl Learners {
         out: &mut Vec<E>,
     ) {
         if self.links.get(&link).is_some_and(|learner| learner.backlog.is_none()) {
-            // Nothing precedes the DIFF, so use an empty stretch as the source.
+            // Nothing precedes the DIFF, so use an empty range as the source.
             self.start_backlog(link, SyncSource::JournalRange { first_packet: None, is_all_sent: true });
         }
         if let Some(backlog) = self.links.get_mut(&link).and_then(|learner| learner.backlog.as_mut()) {
@@ -216,8 +216,8 @@ impl Learners {
         }
     }
 
-    /// The stretch is verified to be complete on disk. Starts sending it.
-    pub fn on_stretch_proven<E: From<MasterEffect>>(&mut self, link: LinkId, now: Instant, out: &mut Vec<E>) {
+    /// The range is verified to be complete on disk. Starts sending it.
+    pub fn on_range_proven<E: From<MasterEffect>>(&mut self, link: LinkId, now: Instant, out: &mut Vec<E>) {
         let now = self.clock.advance(now);
         let Some(learner) = self.links.get_mut(&link) else { return };
         if let Some(Backlog { source: SyncSource::JournalRange { first_packet, .. }, .. }) = &mut learner.backlog
@@ -229,9 +229,9 @@ impl Learners {
         }
     }
 
-    /// The stretch cannot be sent, and none of it has left. Drops the backlog, so that the synchronization can start
+    /// The range cannot be sent, and none of it has left. Drops the backlog, so that the synchronization can start
     /// again.
-    pub fn on_stretch_refused(&mut self, link: LinkId, now: Instant) {
+    pub fn on_range_refused(&mut self, link: LinkId, now: Instant) {
         let now = self.clock.advance(now);
         if let Some(learner) = self.links.get_mut(&link) {
             (learner.backlog, learner.has_backlog_overflowed) = (None, false);
@@ -240,8 +240,8 @@ impl Learners {
         }
     }
 
-    /// Sends the next piece of the stretch.
-    pub fn feed_stretch<E: From<MasterEffect>>(
+    /// Sends the next piece of the range.
+    pub fn feed_range<E: From<MasterEffect>>(
         &mut self,
         link: LinkId,
         bytes: Bytes,
@@ -288,7 +288,7 @@ impl Learners {
         }
     }
 
-    /// Sends the next part of the backlog. The order is: the snapshot or stretch, the DIFF from memory, and then all
+    /// Sends the next part of the backlog. The order is: the snapshot or range, the DIFF from memory, and then all
     /// waiting packets.
     fn send_next_chunks<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) {
         let Some(learner) = self.links.get_mut(&link) else { return };
@@ -452,31 +452,31 @@ mod tests {
         bytes.iter().map(|bytes| i32::from_be_bytes(*bytes.first_chunk().unwrap())).collect()
     }
 
-    /// The stretch of a learner that has just promised, with one write behind it.
-    fn awaiting_stretch(leader: &mut Leader, out: &mut Vec<LeaderEffect>) {
-        leader.learners_mut().await_stretch(OBSERVER, Packet::bare(PacketKind::Diff, Zxid(1 << 32)).to_bytes());
+    /// The range of a learner that has just promised, with one write behind it.
+    fn awaiting_range(leader: &mut Leader, out: &mut Vec<LeaderEffect>) {
+        leader.learners_mut().await_range(OBSERVER, Packet::bare(PacketKind::Diff, Zxid(1 << 32)).to_bytes());
         leader.learners_mut().feed(OBSERVER, packet(PacketKind::Commit, Zxid(9), Bytes::new()).into(), out);
         leader.follow(OBSERVER, Zxid::ZERO, Zxid::ZERO, "version=0", out);
     }
 
     #[test]
-    fn nothing_of_a_stretch_leaves_before_it_is_proven_and_nothing_overtakes_it() {
+    fn nothing_of_a_range_leaves_before_it_is_proven_and_nothing_overtakes_it() {
         let mut out = Vec::new();
         let mut leader = leader(&mut out);
-        awaiting_stretch(&mut leader, &mut out);
+        awaiting_range(&mut leader, &mut out);
         leader.learners_mut().on_drained(OBSERVER, Instant(0), &mut out);
         let zxid = Zxid(1 << 32 | 1);
         leader.propose([(zxid, Bytes::from_static(b"record"))], &mut out);
         leader.on_own_durable(&Durable::of(zxid), &mut out);
         assert!(sent(&mut out).is_empty());
-        leader.learners_mut().on_stretch_proven(OBSERVER, Instant(0), &mut out);
+        leader.learners_mut().on_range_proven(OBSERVER, Instant(0), &mut out);
         assert!(matches!(out.last(), Some(LeaderEffect::Learner(MasterEffect::ReadOn { link: OBSERVER }))));
         assert_eq!(kinds(&sent(&mut out)), [PacketKind::Diff.code()]);
-        // The stretch is read as fast as the socket drains; all other packets wait.
+        // The range is read as fast as the socket drains; all other packets wait.
         for turn in 1..=3 {
             let now = Instant(turn * 1_400_000);
             leader.on_tick(now, &mut out);
-            leader.learners_mut().feed_stretch(OBSERVER, Bytes::from(vec![7; 4]), turn == 3, now, &mut out);
+            leader.learners_mut().feed_range(OBSERVER, Bytes::from(vec![7; 4]), turn == 3, now, &mut out);
             assert!(matches!(out.last(), Some(LeaderEffect::Learner(MasterEffect::TellDrained { link: OBSERVER }))));
             assert_eq!(sent(&mut out), [vec![7; 4]]);
             leader.learners_mut().on_drained(OBSERVER, now, &mut out);
@@ -485,17 +485,17 @@ mod tests {
         }
         let due = [PacketKind::Commit, PacketKind::NewLeader, PacketKind::Inform].map(PacketKind::code);
         assert_eq!(kinds(&sent(&mut out)), due);
-        leader.learners_mut().on_stretch_proven(OBSERVER, Instant(0), &mut out);
-        leader.learners_mut().feed_stretch(OBSERVER, Bytes::new(), true, Instant(0), &mut out);
+        leader.learners_mut().on_range_proven(OBSERVER, Instant(0), &mut out);
+        leader.learners_mut().feed_range(OBSERVER, Bytes::new(), true, Instant(0), &mut out);
         assert!(out.is_empty(), "{out:?}");
     }
 
     #[test]
-    fn in_the_place_of_a_stretch_that_cannot_be_read_comes_a_snapshot() {
+    fn in_the_place_of_a_range_that_cannot_be_read_comes_a_snapshot() {
         let mut out = Vec::new();
         let mut leader = leader(&mut out);
-        awaiting_stretch(&mut leader, &mut out);
-        leader.learners_mut().on_stretch_refused(OBSERVER, Instant(0));
+        awaiting_range(&mut leader, &mut out);
+        leader.learners_mut().on_range_refused(OBSERVER, Instant(0));
         feed(&mut leader, Zxid::ZERO, &mut out);
         leader.follow(OBSERVER, Zxid::ZERO, Zxid::ZERO, "version=0", &mut out);
         assert_eq!(sent(&mut out)[0], b"snap".to_vec());
@@ -503,14 +503,14 @@ mod tests {
             leader.learners_mut().on_drained(OBSERVER, Instant(0), &mut out);
         }
         let last = sent(&mut out).pop().unwrap();
-        assert_eq!(kinds(&[last]), [PacketKind::NewLeader.code()], "and nothing of what waited behind the stretch");
+        assert_eq!(kinds(&[last]), [PacketKind::NewLeader.code()], "and nothing of what waited behind the range");
     }
 
     #[test]
-    fn a_stretch_that_is_never_proven_costs_the_link() {
+    fn a_range_that_is_never_proven_costs_the_link() {
         let mut out = Vec::new();
         let mut leader = leader(&mut out);
-        awaiting_stretch(&mut leader, &mut out);
+        awaiting_range(&mut leader, &mut out);
         pass(&mut leader, 0, 1_600, &mut out);
         assert!(!leader.learners().has(OBSERVER));
     }

@@ -93,13 +93,13 @@ pub enum MasterEffect {
         link: LinkId,
     },
     /// Synchronize this learner, whose last zxid is `peer` (-1: it has no data). Queue what it lacks with
-    /// [`Learners::feed`], [`Learners::feed_snapshot`] or [`Learners::await_stretch`], then call `follow`.
+    /// [`Learners::feed`], [`Learners::feed_snapshot`] or [`Learners::await_range`], then call `follow`.
     Sync {
         link: LinkId,
         server: ServerId,
         peer: Zxid,
     },
-    /// Read the next piece of this learner's stretch of the journal, for [`Learners::feed_stretch`].
+    /// Read the next piece of this learner's range of the journal, for [`Learners::feed_range`].
     ReadOn {
         link: LinkId,
     },

@@ -1,7 +1,7 @@
 //! The stage: members of an ensemble, each a [`Replica`] with a disk and one client, and the network between them.
 //!
-//! Everything that happens at one instant happens in the order in which it was caused, so the same script always makes the
-//! same story. Time passes in steps of [`Replica::TICK_MS`].
+//! Everything that happens at one instant happens in the order in which it was caused, so the same script always makes
+//! the same story. Time passes in steps of [`Replica::TICK_MS`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringkeeper_machines::replica::{
     self, Effects, EmptyDisk, EnsembleSettings, EpochFile, PeerEffect, PeerNews, PeerPort, ReadEffect, ReadNews,
-    Replica, Settings, SnapshotSettings, Stretch, StretchEffect, StretchNews,
+    Replica, Settings, SnapshotSettings, JournalRange, RangeEffect, RangeNews,
 };
 use ringkeeper_state::journal::{self, DiskEffect, DiskNews, Rewound};
 use ringkeeper_state::mail::{Service, ToReplica, ToShard};
@@ -38,7 +38,7 @@ enum News {
     Bytes(LinkId, Bytes, usize, Vec<Packet>),
     Closed(LinkId),
     Drained(LinkId),
-    Stretch(StretchNews),
+    JournalRange(RangeNews),
 }
 
 /// What a disk is asked for.
@@ -58,7 +58,7 @@ pub(crate) struct Actor {
     asleep: Option<Vec<News>>,
     /// Its disk does not answer; what it is asked for waits here.
     stalled: Option<Vec<DiskRequest>>,
-    stretches: BTreeMap<LinkId, Stretch>,
+    ranges: BTreeMap<LinkId, JournalRange>,
     /// Links that it has closed: what is still under way on them reaches nobody.
     closed: BTreeSet<LinkId>,
     pub client: Client,
@@ -113,7 +113,7 @@ impl Stage {
             life: 0,
             asleep: None,
             stalled: None,
-            stretches: BTreeMap::new(),
+            ranges: BTreeMap::new(),
             closed: BTreeSet::new(),
             client: Client::new(member),
             vote: String::new(),
@@ -229,7 +229,7 @@ impl Stage {
         }
         self.turn(member, |replica, now, out| match news {
             News::Disk(news) => replica.on_disk(news, now, out),
-            News::Stretch(news) => replica.on_read(ReadNews::Stretch(news), now, out),
+            News::JournalRange(news) => replica.on_read(ReadNews::JournalRange(news), now, out),
             News::Epoch(file, epoch) => replica.on_peer(PeerNews::EpochWritten { file, epoch }, now, out),
             News::Accepted(link, port) => {
                 let from = "10.0.0.1:9".parse().expect("an address");
@@ -282,7 +282,7 @@ impl Stage {
         let mut reload = None;
         for effect in out.reads {
             match effect {
-                ReadEffect::Stretch(effect) => self.read_stretch(member, effect),
+                ReadEffect::JournalRange(effect) => self.read_range(member, effect),
                 ReadEffect::Reload(order) => reload = Some(order),
             }
         }
@@ -349,19 +349,19 @@ impl Stage {
     }
 
     /// The thread that reads the journal for learners has all the time it needs.
-    fn read_stretch(&mut self, member: usize, effect: StretchEffect) {
-        let Actor { stretches, disk, .. } = self.actor(member);
+    fn read_range(&mut self, member: usize, effect: RangeEffect) {
+        let Actor { ranges, disk, .. } = self.actor(member);
         match effect {
-            StretchEffect::Read(order) => _ = stretches.insert(order.link, Stretch::new(order)),
-            StretchEffect::ReadOn { link } => stretches.get_mut(&link).into_iter().for_each(Stretch::read_on),
-            StretchEffect::Forget { link } => _ = stretches.remove(&link),
+            RangeEffect::Read(order) => _ = ranges.insert(order.link, JournalRange::new(order)),
+            RangeEffect::ReadOn { link } => ranges.get_mut(&link).into_iter().for_each(JournalRange::read_on),
+            RangeEffect::Forget { link } => _ = ranges.remove(&link),
         }
         let mut found = Vec::new();
-        while stretches.values().any(Stretch::is_busy) {
-            found.extend(stretches.values_mut().filter_map(|stretch| stretch.step(&disk.files)));
+        while ranges.values().any(JournalRange::is_busy) {
+            found.extend(ranges.values_mut().filter_map(|range| range.step(&disk.files)));
         }
-        stretches.retain(|_, stretch| !stretch.is_over());
-        found.into_iter().for_each(|news| self.tell(member, News::Stretch(news)));
+        ranges.retain(|_, range| !range.is_over());
+        found.into_iter().for_each(|news| self.tell(member, News::JournalRange(news)));
     }
 
     fn tell_client(&mut self, member: usize, mail: ToShard) {
@@ -524,7 +524,7 @@ impl Stage {
         let actor = self.actor(member);
         (actor.replica, actor.asleep, actor.leads) = (None, None, false);
         actor.stalled = actor.stalled.take().map(|_| Vec::new());
-        actor.stretches.clear();
+        actor.ranges.clear();
         actor.vote.clear();
         actor.closed.clear(); // The next process numbers its links anew.
         let is_its = |wire: &mut Wire| wire.ends.iter().any(|(at, _)| *at == member);

@@ -21,7 +21,7 @@ use super::steps::{Step, Steps};
 use super::write_path::{count_acks, on_durable};
 use super::{Member, keeper, writers};
 use crate::replica::core::{Core, EndAt};
-use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, ReloadResult, StretchNews};
+use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, ReloadResult, RangeNews};
 use ringkeeper_state::room::RoomNews;
 
 /// The core, the time and the effects buffer, borrowed for one event. A driver's turn may have many events, and ends
@@ -236,10 +236,10 @@ impl Member {
     }
 
     /// Handles a result from the thread that reads the journal for learners.
-    pub(crate) fn on_stretch(&mut self, event: StretchNews, turn: &mut Turn<'_>) {
+    pub(crate) fn on_range(&mut self, event: RangeNews, turn: &mut Turn<'_>) {
         self.handle(turn, |member, cx| {
             if let Some(mut handler) = member.sync_handler() {
-                handler.on_stretch(event, cx);
+                handler.on_range(event, cx);
             }
         });
     }

@@ -10,7 +10,7 @@ use ringkeeper_wire::base::Zxid;
 use super::{EpochError, Epochs};
 
 /// Read access to snapshots and journal segments, implemented by the real server and the simulator. Used at startup,
-/// and later by [`reload`](super::reload) and [`Stretch`](super::Stretch).
+/// and later by [`reload`](super::reload) and [`JournalRange`](super::JournalRange).
 pub trait BootMedia {
     /// Makes all files durable, whoever wrote them. Media in memory have nothing to do.
     fn sync(&self) -> io::Result<()> {
@@ -48,7 +48,8 @@ pub trait BootMedia {
     fn progress_files(&self) -> io::Result<Vec<JournalProgress>> {
         Ok(Vec::new())
     }
-    /// The last commit of this journal that the history has recorded. Up to release 0.7.0, the progress files have none.
+    /// The last commit of this journal that the history has recorded. Up to release 0.7.0, the progress files have
+    /// none.
     fn commit_in_history(&self, _journal: u64) -> Option<Zxid> {
         None
     }

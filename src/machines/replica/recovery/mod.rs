@@ -11,7 +11,7 @@ mod old_purges;
 mod prefetch;
 mod proof;
 mod rebuild;
-mod stretch;
+mod range;
 
 pub(super) use commits::CommitsOnDisk;
 
@@ -24,5 +24,5 @@ pub use old_purges::{OldPurge, check_old_purge};
 pub(super) use proof::{EpochDamage, highest_known_epochs};
 pub use proof::{verify_epochs, verify_journal};
 pub use rebuild::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};
-pub(super) use stretch::put_committed;
-pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder};
+pub(super) use range::put_committed;
+pub use range::{JournalRange, RangeEffect, RangeNews, StretchOrder};

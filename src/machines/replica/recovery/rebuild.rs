@@ -351,8 +351,8 @@ fn reload_below(media: &dyn BootMedia, settings: &Settings, bound: Zxid) -> Resu
     Ok(rebuild(media, &inventory, tree_rules(settings), Some(bound), 1, |_, _| {})?.state)
 }
 
-/// An order to read the state that [`ReadEffect::Reload`](crate::replica::ReadEffect::Reload) asks for. The order and its
-/// result are plain values, so that another thread can do the reading while the member goes on.
+/// An order to read the state that [`ReadEffect::Reload`](crate::replica::ReadEffect::Reload) asks for. The order and
+/// its result are plain values, so that another thread can do the reading while the member goes on.
 #[derive(Clone, Debug)]
 pub struct ReloadOrder {
     pub what: Reload,
@@ -387,7 +387,7 @@ mod tests {
     use ringkeeper_state::session::SessionIds;
     use ringkeeper_wire::base::WallMs;
 
-    use super::super::stretch::tests::Disk;
+    use super::super::range::tests::Disk;
     use super::*;
 
     /// Replays a journal behind a snapshot as a start does. Returns the zxids replayed, and how many files were not

@@ -25,7 +25,7 @@ pub(super) struct Rig {
     /// Records that were written to the journal.
     pub logged: u32,
     pub disk: MemoryDisk,
-    pub stretches: Vec<StretchEffect>,
+    pub ranges: Vec<RangeEffect>,
     pub mail: Vec<ToShard>,
     /// If set, the disk is slow: journal batches collect here until [`Rig::land`].
     pub landing: Option<Vec<BatchId>>,
@@ -72,7 +72,7 @@ impl Rig {
             epochs: Vec::new(),
             logged: 0,
             disk: MemoryDisk::default(),
-            stretches: Vec::new(),
+            ranges: Vec::new(),
             mail: Vec::new(),
             landing: None,
             drains: true,
@@ -120,7 +120,7 @@ impl Rig {
         self.mail.extend(out.mail.into_iter().map(|(_, mail)| mail));
         for effect in out.reads {
             match effect {
-                ReadEffect::Stretch(effect) => self.stretches.push(effect),
+                ReadEffect::JournalRange(effect) => self.ranges.push(effect),
                 ReadEffect::Reload(order) => {
                     let disk = self.disk.clone();
                     self.take(&mut |replica, now, out| {

@@ -5,7 +5,7 @@ use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::comments::SyncText;
 
 use super::learner_sync::send_snapshot;
-use crate::replica::StretchNews;
+use crate::replica::RangeNews;
 use crate::replica::member::events::Context;
 use crate::replica::member::handlers::SyncHandler;
 use crate::replica::member::role::Master;
@@ -45,14 +45,14 @@ impl SyncHandler<'_> {
     }
 
     /// Handles a result from the thread that reads the journal.
-    pub(crate) fn on_stretch(&mut self, news: StretchNews, cx: &mut Context<'_>) {
-        if let Some(link) = self.learner_sync.on_stretch(news, self.master.learners(), cx) {
+    pub(crate) fn on_range(&mut self, news: RangeNews, cx: &mut Context<'_>) {
+        if let Some(link) = self.learner_sync.on_range(news, self.master.learners(), cx) {
             self.fall_back_to_snapshot(link, cx);
         }
     }
 
     /// Stops reading the journal for this learner. The learner gets a snapshot instead, or is disconnected if it has
-    /// already received part of the stretch.
+    /// already received part of the range.
     pub(crate) fn cancel_journal_read(&mut self, link: LinkId, why: &str, cx: &mut Context<'_>) {
         if let Some(link) = self.learner_sync.cancel_journal_read(link, why, self.master.learners(), cx) {
             self.fall_back_to_snapshot(link, cx);

@@ -1,14 +1,14 @@
 //! Chooses between DIFF, TRUNC and SNAP for a joining learner, and queues the data. Also keeps the latest transactions
 //! in memory for that purpose.
 //!
-//! A DIFF comes from the latest transactions in memory, or begins with a stretch, which the driver reads from disk.
+//! A DIFF comes from the latest transactions in memory, or begins with a range, which the driver reads from disk.
 //! Every role keeps the transactions in memory up to date, because any member may lead next.
 //!
 //! Source: ZK: LearnerHandler.syncFollower.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::replica::{Effects, ReadEffect, StretchEffect, StretchNews, StretchOrder};
+use crate::replica::{Effects, ReadEffect, RangeEffect, RangeNews, StretchOrder};
 use bytes::Bytes;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
@@ -26,9 +26,9 @@ use crate::replica::member::events::Context;
 use crate::replica::member::role::Master;
 use crate::replica::recovery::put_committed;
 
-/// A learner normally gets a snapshot if the stretch would be large compared with the tree (`snapshotSizeFactor`). But
+/// A learner normally gets a snapshot if the range would be large compared with the tree (`snapshotSizeFactor`). But
 /// a snapshot makes a ringkeeper learner disconnect its waiting clients and replace its files. So for such a learner, a
-/// stretch of up to this size is always allowed. A much longer stretch would not help: the clients would time out
+/// range of up to this size is always allowed. A much longer range would not help: the clients would time out
 /// during the transfer, and a quorum that needs this learner would be delayed.
 const JOURNAL_DIFF_ALLOWANCE_BYTES: u64 = 16 << 20;
 
@@ -38,14 +38,14 @@ pub(crate) struct LearnerSync {
     /// The transactions that are logged but not known to be committed, in zxid order. Empty during an election, and on
     /// a leader, where `Leader` has them.
     uncommitted: VecDeque<(Zxid, Bytes)>,
-    /// The links for which a stretch is being read, each with the stretch's first segment. The journal's files are kept
+    /// The links for which a range is being read, each with the range's first segment. The journal's files are kept
     /// meanwhile, unless the disk is short of space.
     journal_reads: BTreeMap<LinkId, SegmentId>,
     /// The links in `journal_reads` for which nothing has been read yet. Closed links are removed at the next tick.
     awaiting_first_read: BTreeSet<LinkId>,
-    /// How long the current read of a stretch has taken. `None` if no read is awaited.
+    /// How long the current read of a range has taken. `None` if no read is awaited.
     reading_ms: Option<u64>,
-    /// A read has stalled. Until the next epoch starts, learners get snapshots from memory instead of stretches.
+    /// A read has stalled. Until the next epoch starts, learners get snapshots from memory instead of ranges.
     has_read_stalled: bool,
 }
 
@@ -185,7 +185,7 @@ impl LearnerSync {
                     order.bytes_max = order.bytes_max.max(JOURNAL_DIFF_ALLOWANCE_BYTES);
                 }
                 // This learner finished a synchronization on its last link, but did not catch up with the writes made
-                // meanwhile. Another snapshot would leave it as far behind, so allow a stretch of any size.
+                // meanwhile. Another snapshot would leave it as far behind, so allow a range of any size.
                 // Likewise if this leader's tree is not confirmed: its snapshot could replace the only right tree.
                 if master.learners().resumes(link) || cx.core.withholds_digests {
                     order.bytes_max = u64::MAX;
@@ -226,7 +226,7 @@ impl LearnerSync {
         });
     }
 
-    /// The stretch from `after` to the transactions in memory, if the journal may have it. It is sent only if it is
+    /// The range from `after` to the transactions in memory, if the journal may have it. It is sent only if it is
     /// smaller than `factor` times a snapshot.
     fn plan_journal_read(&self, link: LinkId, after: Zxid, factor: f64, cx: &Context<'_>) -> Option<StretchOrder> {
         let core = &*cx.core;
@@ -242,8 +242,8 @@ impl LearnerSync {
         Some(StretchOrder { link, journal: core.storage.journal.id(), segments, after, through, bytes_max })
     }
 
-    /// Starts reading a stretch. Nothing is sent until the reader has verified it. Later commits are queued for the
-    /// learner at once, so that there is no gap after the stretch.
+    /// Starts reading a range. Nothing is sent until the reader has verified it. Later commits are queued for the
+    /// learner at once, so that there is no gap after the range.
     fn start_journal_read(
         &mut self,
         order: StretchOrder,
@@ -263,56 +263,56 @@ impl LearnerSync {
             bytes_max,
             "searching the journal for a learner's missing transactions"
         );
-        cx.out.reads.push(ReadEffect::Stretch(StretchEffect::Read(order)));
-        learners.await_stretch(link, first.to_bytes());
+        cx.out.reads.push(ReadEffect::JournalRange(RangeEffect::Read(order)));
+        learners.await_range(link, first.to_bytes());
         self.send_committed(link, Vec::new(), through, learners, cx);
         Some(self.committed_log.last())
     }
 
-    /// The learner has taken the last chunk of its stretch: asks for the next one.
+    /// The learner has taken the last chunk of its range: asks for the next one.
     pub(crate) fn read_next_chunk(&mut self, link: LinkId, out: &mut Effects) {
         self.reading_ms.get_or_insert(0);
-        out.reads.push(ReadEffect::Stretch(StretchEffect::ReadOn { link }));
+        out.reads.push(ReadEffect::JournalRange(RangeEffect::ReadOn { link }));
     }
 
-    /// Handles a result from the reader of a stretch. Returns the learner's link if it needs a snapshot instead.
+    /// Handles a result from the reader of a range. Returns the learner's link if it needs a snapshot instead.
     #[must_use]
-    pub(crate) fn on_stretch(
+    pub(crate) fn on_range(
         &mut self,
-        news: StretchNews,
+        news: RangeNews,
         learners: &mut Learners,
         cx: &mut Context<'_>,
     ) -> Option<LinkId> {
         let now = cx.now.mono;
-        let (StretchNews::Proven { link }
-        | StretchNews::Refused { link, .. }
-        | StretchNews::Chunk { link, .. }
-        | StretchNews::Broken { link, .. }) = news;
+        let (RangeNews::Proven { link }
+        | RangeNews::Refused { link, .. }
+        | RangeNews::Chunk { link, .. }
+        | RangeNews::Broken { link, .. }) = news;
         if !self.journal_reads.contains_key(&link) {
             return None; // The learner has gone meanwhile.
         }
         self.reading_ms = None;
         self.awaiting_first_read.remove(&link);
-        let has_more = matches!(news, StretchNews::Proven { .. } | StretchNews::Chunk { is_last: false, .. });
+        let has_more = matches!(news, RangeNews::Proven { .. } | RangeNews::Chunk { is_last: false, .. });
         if !has_more {
             self.journal_reads.remove(&link);
         }
         match news {
-            // The reader has verified that the whole stretch is on disk.
-            StretchNews::Proven { .. } => {
+            // The reader has verified that the whole range is on disk.
+            RangeNews::Proven { .. } => {
                 cx.core.telemetry.metrics.count(Counter::DiffCount);
                 tracing::info!(mode = "Diff", "synchronizing a learner from the journal on disk");
-                cx.steps.master(|out| learners.on_stretch_proven(link, now, out));
+                cx.steps.master(|out| learners.on_range_proven(link, now, out));
             }
-            StretchNews::Refused { why, .. } => {
+            RangeNews::Refused { why, .. } => {
                 tracing::info!(why, "a learner gets a snapshot");
-                learners.on_stretch_refused(link, now);
+                learners.on_range_refused(link, now);
                 return Some(link);
             }
-            StretchNews::Chunk { bytes, is_last, .. } => {
-                cx.steps.master(|out| learners.feed_stretch(link, bytes, is_last, now, out));
+            RangeNews::Chunk { bytes, is_last, .. } => {
+                cx.steps.master(|out| learners.feed_range(link, bytes, is_last, now, out));
             }
-            StretchNews::Broken { why, .. } => {
+            RangeNews::Broken { why, .. } => {
                 let why = format!("the journal on disk can no longer be read: {why}");
                 cx.steps.master(|out| learners.drop_link(link, &why, out));
             }
@@ -320,7 +320,7 @@ impl LearnerSync {
         None
     }
 
-    /// Cancels a stretch. Returns the link if the learner can get a snapshot instead. A learner that has already
+    /// Cancels a range. Returns the link if the learner can get a snapshot instead. A learner that has already
     /// received a part is disconnected.
     #[must_use]
     pub(crate) fn cancel_journal_read(
@@ -331,8 +331,8 @@ impl LearnerSync {
         cx: &mut Context<'_>,
     ) -> Option<LinkId> {
         if self.awaiting_first_read.contains(&link) {
-            cx.out.reads.push(ReadEffect::Stretch(StretchEffect::Forget { link }));
-            return self.on_stretch(StretchNews::Refused { link, why: why.into() }, learners, cx);
+            cx.out.reads.push(ReadEffect::JournalRange(RangeEffect::Forget { link }));
+            return self.on_range(RangeNews::Refused { link, why: why.into() }, learners, cx);
         }
         cx.steps.master(|out| learners.drop_link(link, why, out));
         None
@@ -341,7 +341,7 @@ impl LearnerSync {
     /// This link needs nothing more from the journal.
     pub(crate) fn forget_journal_read(&mut self, link: LinkId, out: &mut Effects) {
         if self.journal_reads.remove(&link).is_some() {
-            out.reads.push(ReadEffect::Stretch(StretchEffect::Forget { link }));
+            out.reads.push(ReadEffect::JournalRange(RangeEffect::Forget { link }));
         }
     }
 
@@ -349,7 +349,7 @@ impl LearnerSync {
         !self.journal_reads.is_empty()
     }
 
-    /// The links whose stretches begin in a segment that has been purged.
+    /// The links whose ranges begin in a segment that has been purged.
     pub(crate) fn links_with_purged_journal(&self, core: &Core) -> Vec<LinkId> {
         let is_purged = |first| !core.storage.journal.segments_from(Zxid::ZERO).contains(first);
         self.journal_reads.iter().filter(|(_, first)| is_purged(*first)).map(|(link, _)| *link).collect()
@@ -360,7 +360,7 @@ impl LearnerSync {
         self.awaiting_first_read.retain(|link| self.journal_reads.contains_key(link));
     }
 
-    /// If reading is stalled, begins no more stretches, and returns the links of those under way.
+    /// If reading is stalled, begins no more ranges, and returns the links of those under way.
     pub(crate) fn stop_slow_reads(&mut self) -> Vec<LinkId> {
         if self.reading_ms.is_none_or(|ms| ms <= STALL_MS) {
             return Vec::new();

@@ -1,5 +1,5 @@
 //! The background task that reads a DIFF from the journal, for learners that are too far behind to be served from
-//! memory. Each learner has one reader, a [`Stretch`], for the range of zxids that it lacks.
+//! memory. Each learner has one reader, a [`JournalRange`], for the range of zxids that it lacks.
 //!
 //! A reader makes two passes, so that the range never has to be held in memory:
 //!
@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringkeeper_machines::replica::{Stretch, StretchEffect, StretchNews};
+use ringkeeper_machines::replica::{JournalRange, RangeEffect, RangeNews};
 use ringkeeper_wire::base::LinkId;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -24,7 +24,7 @@ use super::files::DataDirs;
 use crate::executor::helper::News;
 use crate::executor::wake::Wake;
 
-pub(crate) type JournalReader = TaskHandle<StretchEffect, StretchNews>;
+pub(crate) type JournalReader = TaskHandle<RangeEffect, RangeNews>;
 
 pub(crate) fn add(bulk: &mut BulkTasks, dirs: DataDirs, executor: Arc<Wake>) -> JournalReader {
     bulk.serve(Job::JournalRead, executor, async move |context, requests, replies| {
@@ -35,28 +35,28 @@ pub(crate) fn add(bulk: &mut BulkTasks, dirs: DataDirs, executor: Arc<Wake>) -> 
 async fn serve_requests(
     context: &TaskContext,
     dirs: &DataDirs,
-    mut requests: UnboundedReceiver<StretchEffect>,
-    replies: &News<StretchNews>,
+    mut requests: UnboundedReceiver<RangeEffect>,
+    replies: &News<RangeNews>,
 ) {
-    let mut readers: BTreeMap<LinkId, Stretch> = BTreeMap::new();
+    let mut readers: BTreeMap<LinkId, JournalRange> = BTreeMap::new();
     loop {
         // Requests go first. Reading continues when no request waits.
-        let has_reading_to_do = readers.values().any(Stretch::is_busy);
+        let has_reading_to_do = readers.values().any(JournalRange::is_busy);
         let next = if has_reading_to_do {
             requests.try_recv()
         } else {
             context.idle(requests.recv()).await.ok_or(TryRecvError::Disconnected)
         };
         match next {
-            Ok(StretchEffect::Read(order)) => {
-                readers.insert(order.link, Stretch::new(order));
+            Ok(RangeEffect::Read(order)) => {
+                readers.insert(order.link, JournalRange::new(order));
             }
-            Ok(StretchEffect::ReadOn { link }) => {
+            Ok(RangeEffect::ReadOn { link }) => {
                 if let Some(reader) = readers.get_mut(&link) {
                     reader.read_on();
                 }
             }
-            Ok(StretchEffect::Forget { link }) => {
+            Ok(RangeEffect::Forget { link }) => {
                 readers.remove(&link);
             }
             Err(TryRecvError::Disconnected) => return,

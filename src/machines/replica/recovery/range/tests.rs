@@ -1,4 +1,4 @@
-//! Tests reading a stretch for a DIFF: when it is refused, and that it has exactly the missing records.
+//! Tests reading a range for a DIFF: when it is refused, and that it has exactly the missing records.
 
 use std::io::{self, Read};
 
@@ -8,7 +8,7 @@ use ringkeeper_wire::base::{LinkId, Zxid};
 use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::codec::peer_stream::cut;
 
-use super::{Stretch, StretchNews, StretchOrder};
+use super::{JournalRange, RangeNews, StretchOrder};
 use crate::replica::{BootMedia, NoMedia};
 
 /// A disk with nothing but a journal on it, written by the real writer.
@@ -60,31 +60,31 @@ impl Disk {
     }
 
     /// The zxids a learner at `after` is sent, or why not.
-    fn stretch(&self, after: i64, through: i64, bytes_max: u64) -> Result<Vec<i64>, String> {
-        let mut stretch = Stretch::new(self.order(after, through, bytes_max));
-        match step(&mut stretch, self) {
-            StretchNews::Proven { .. } => Ok(read(&mut stretch, self)),
-            StretchNews::Refused { why, .. } => Err(why),
+    fn range(&self, after: i64, through: i64, bytes_max: u64) -> Result<Vec<i64>, String> {
+        let mut range = JournalRange::new(self.order(after, through, bytes_max));
+        match step(&mut range, self) {
+            RangeNews::Proven { .. } => Ok(read(&mut range, self)),
+            RangeNews::Refused { why, .. } => Err(why),
             other => panic!("{other:?}"),
         }
     }
 }
 
-fn step(stretch: &mut Stretch, disk: &Disk) -> StretchNews {
+fn step(range: &mut JournalRange, disk: &Disk) -> RangeNews {
     loop {
-        assert!(stretch.is_busy());
-        if let Some(news) = stretch.step(disk) {
+        assert!(range.is_busy());
+        if let Some(news) = range.step(disk) {
             return news;
         }
     }
 }
 
-fn read(stretch: &mut Stretch, disk: &Disk) -> Vec<i64> {
+fn read(range: &mut JournalRange, disk: &Disk) -> Vec<i64> {
     let mut found = Vec::new();
     loop {
-        assert!(!stretch.is_busy() && stretch.step(disk).is_none(), "nothing is read ahead");
-        stretch.read_on();
-        let StretchNews::Chunk { bytes, is_last, link } = step(stretch, disk) else { panic!("a chunk was due") };
+        assert!(!range.is_busy() && range.step(disk).is_none(), "nothing is read ahead");
+        range.read_on();
+        let RangeNews::Chunk { bytes, is_last, link } = step(range, disk) else { panic!("a chunk was due") };
         assert_eq!(link, LinkId(3));
         let mut rest = &bytes[..];
         while let Some((packet, length)) = cut(rest, 1 << 20).unwrap() {
@@ -98,7 +98,7 @@ fn read(stretch: &mut Stretch, disk: &Disk) -> Vec<i64> {
             }
         }
         assert!(rest.is_empty());
-        assert_eq!(is_last, stretch.is_over());
+        assert_eq!(is_last, range.is_over());
         if is_last {
             return found;
         }
@@ -120,17 +120,17 @@ const ENOUGH: u64 = 1 << 40;
 fn a_learner_in_the_lineage_gets_all_that_follows_across_epochs() {
     let disk = epochs();
     let all: Vec<i64> = (3..=9).map(|n| ONE + n).chain((1..=20).map(|n| TWO + n)).chain([FOUR + 1]).collect();
-    assert_eq!(disk.stretch(ONE + 2, FOUR + 1, ENOUGH), Ok(all));
-    assert_eq!(disk.stretch(ONE + 9, TWO + 2, ENOUGH), Ok(vec![TWO + 1, TWO + 2]));
-    assert_eq!(disk.stretch(TWO + 20, FOUR + 1, ENOUGH), Ok(vec![FOUR + 1]));
-    assert_eq!(disk.stretch(TWO + 5, TWO + 5, 0), Ok(vec![]));
+    assert_eq!(disk.range(ONE + 2, FOUR + 1, ENOUGH), Ok(all));
+    assert_eq!(disk.range(ONE + 9, TWO + 2, ENOUGH), Ok(vec![TWO + 1, TWO + 2]));
+    assert_eq!(disk.range(TWO + 20, FOUR + 1, ENOUGH), Ok(vec![FOUR + 1]));
+    assert_eq!(disk.range(TWO + 5, TWO + 5, 0), Ok(vec![]));
 }
 
 #[test]
 fn a_transaction_of_another_lineage_is_not_in_this_one() {
     let disk = epochs();
     for after in [ONE + 10, TWO + 21, 3 * ONE + 1, FOUR + 3, 5] {
-        assert!(disk.stretch(after, FOUR + 2, ENOUGH).is_err(), "{after:#x}");
+        assert!(disk.range(after, FOUR + 2, ENOUGH).is_err(), "{after:#x}");
     }
 }
 
@@ -139,54 +139,54 @@ fn a_transaction_of_another_lineage_is_not_in_this_one() {
 fn an_epoch_that_was_begun_and_not_written_in_counts_as_all_before_it() {
     let disk = epochs();
     let second: Vec<i64> = (1..=20).map(|n| TWO + n).collect();
-    assert_eq!(disk.stretch(TWO, TWO + 20, ENOUGH), Ok(second));
-    assert_eq!(disk.stretch(3 * ONE, FOUR + 2, ENOUGH), Ok(vec![FOUR + 1, FOUR + 2]));
-    assert!(disk.stretch(ONE, TWO + 20, ENOUGH).is_err(), "nothing is known of what was before epoch 1");
-    assert!(disk.stretch(0, TWO + 20, ENOUGH).is_err());
+    assert_eq!(disk.range(TWO, TWO + 20, ENOUGH), Ok(second));
+    assert_eq!(disk.range(3 * ONE, FOUR + 2, ENOUGH), Ok(vec![FOUR + 1, FOUR + 2]));
+    assert!(disk.range(ONE, TWO + 20, ENOUGH).is_err(), "nothing is known of what was before epoch 1");
+    assert!(disk.range(0, TWO + 20, ENOUGH).is_err());
 }
 
 #[test]
 fn a_lineage_that_begins_with_a_snapshot_leads_on_from_it() {
     let disk = Disk::with(Zxid(ONE + 4), (5..=9).map(|n| ONE + n));
-    assert_eq!(disk.stretch(ONE + 4, ONE + 6, ENOUGH), Ok(vec![ONE + 5, ONE + 6]));
-    assert_eq!(disk.stretch(ONE + 4, ONE + 4, ENOUGH), Ok(vec![]));
-    assert!(disk.stretch(ONE + 3, ONE + 6, ENOUGH).is_err());
+    assert_eq!(disk.range(ONE + 4, ONE + 6, ENOUGH), Ok(vec![ONE + 5, ONE + 6]));
+    assert_eq!(disk.range(ONE + 4, ONE + 4, ENOUGH), Ok(vec![]));
+    assert!(disk.range(ONE + 3, ONE + 6, ENOUGH).is_err());
 }
 
 #[test]
-fn a_stretch_that_is_worth_more_than_a_snapshot_is_refused() {
+fn a_range_that_is_worth_more_than_a_snapshot_is_refused() {
     let disk = epochs();
     let bytes = 4 * RECORD_BYTES as u64;
-    assert_eq!(disk.stretch(TWO + 1, TWO + 5, bytes).unwrap().len(), 4);
-    assert!(disk.stretch(TWO + 1, TWO + 5, bytes - 1).unwrap_err().contains("more than"));
+    assert_eq!(disk.range(TWO + 1, TWO + 5, bytes).unwrap().len(), 4);
+    assert!(disk.range(TWO + 1, TWO + 5, bytes - 1).unwrap_err().contains("more than"));
 }
 
 #[test]
 fn a_journal_that_does_not_lead_to_what_is_in_memory_is_refused() {
     let disk = epochs();
-    assert!(disk.stretch(TWO + 1, FOUR + 3, ENOUGH).is_err(), "it ends before");
-    assert!(disk.stretch(TWO + 1, 3 * ONE + 1, ENOUGH).is_err(), "it goes past");
+    assert!(disk.range(TWO + 1, FOUR + 3, ENOUGH).is_err(), "it ends before");
+    assert!(disk.range(TWO + 1, 3 * ONE + 1, ENOUGH).is_err(), "it goes past");
     let mut holey = epochs();
     let segments: Vec<SegmentId> = holey.0.files.keys().copied().collect();
     holey.0.files.remove(&segments[1]);
-    assert!(holey.stretch(ONE + 1, FOUR + 1, ENOUGH).is_err());
+    assert!(holey.range(ONE + 1, FOUR + 1, ENOUGH).is_err());
 }
 
 #[test]
-fn a_long_stretch_comes_in_chunks_and_ends_if_its_files_do() {
+fn a_long_range_comes_in_chunks_and_ends_if_its_files_do() {
     let mut disk = Disk::with(Zxid::ZERO, (1..=2000).map(|n| ONE + n));
-    assert_eq!(disk.stretch(ONE + 1, ONE + 2000, ENOUGH).unwrap().len(), 1999);
-    let mut stretch = Stretch::new(disk.order(ONE + 1, ONE + 2000, ENOUGH));
-    assert!(matches!(step(&mut stretch, &disk), StretchNews::Proven { .. }));
-    stretch.read_on();
-    assert!(matches!(step(&mut stretch, &disk), StretchNews::Chunk { is_last: false, .. }));
+    assert_eq!(disk.range(ONE + 1, ONE + 2000, ENOUGH).unwrap().len(), 1999);
+    let mut range = JournalRange::new(disk.order(ONE + 1, ONE + 2000, ENOUGH));
+    assert!(matches!(step(&mut range, &disk), RangeNews::Proven { .. }));
+    range.read_on();
+    assert!(matches!(step(&mut range, &disk), RangeNews::Chunk { is_last: false, .. }));
     disk.0.files.clear();
-    stretch.read_on();
-    let mut news = step(&mut stretch, &disk);
-    while let StretchNews::Chunk { is_last, .. } = news {
+    range.read_on();
+    let mut news = step(&mut range, &disk);
+    while let RangeNews::Chunk { is_last, .. } = news {
         assert!(!is_last);
-        stretch.read_on();
-        news = step(&mut stretch, &disk);
+        range.read_on();
+        news = step(&mut range, &disk);
     }
-    assert!(matches!(news, StretchNews::Broken { .. }) && stretch.is_over());
+    assert!(matches!(news, RangeNews::Broken { .. }) && range.is_over());
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   the replica orders    the reader                         the reader answers
-//!   Read                  checks the stretch (first pass)    Proven, or Refused: the learner gets a snapshot
+//!   Read                  checks the range (first pass)    Proven, or Refused: the learner gets a snapshot
 //!   ReadOn, repeatedly    encodes packets (second pass)      Chunk, or Broken
 //! ```
 //!
@@ -12,9 +12,9 @@
 //! - the records after it lead without a gap to the oldest transaction in memory;
 //! - those records are not so long that a snapshot would be cheaper.
 //!
-//! Reading twice avoids buffering the stretch, and the second pass is served from the page cache.
+//! Reading twice avoids buffering the range, and the second pass is served from the page cache.
 //!
-//! A [`Stretch`] blocks on reads, so the driver runs it away from the replication core.
+//! A [`JournalRange`] blocks on reads, so the driver runs it away from the replication core.
 //!
 //! ZK: LearnerHandler.syncFollower, ZKDatabase.getProposalsFromTxnLog.
 
@@ -31,7 +31,7 @@ use super::BootMedia;
 /// The range of the journal that a learner lacks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StretchOrder {
-    /// The learner's link, which also identifies the stretch.
+    /// The learner's link, which also identifies the range.
     pub link: LinkId,
     /// The journal's id.
     pub journal: u64,
@@ -41,26 +41,26 @@ pub struct StretchOrder {
     pub after: Zxid,
     /// The last transaction to send.
     pub through: Zxid,
-    /// The stretch is refused if its records have more bytes than this.
+    /// The range is refused if its records have more bytes than this.
     pub bytes_max: u64,
 }
 
 /// The replica's orders to the reader.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum StretchEffect {
-    /// Check whether the stretch can be read; answered by [`StretchNews::Proven`] or [`StretchNews::Refused`].
+pub enum RangeEffect {
+    /// Check whether the range can be read; answered by [`RangeNews::Proven`] or [`RangeNews::Refused`].
     Read(StretchOrder),
-    /// The next chunk; answered by [`StretchNews::Chunk`] or [`StretchNews::Broken`].
+    /// The next chunk; answered by [`RangeNews::Chunk`] or [`RangeNews::Broken`].
     ReadOn { link: LinkId },
-    /// The stretch is not wanted any more. Later news of it is ignored.
+    /// The range is not wanted any more. Later news of it is ignored.
     Forget { link: LinkId },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum StretchNews {
-    /// The whole stretch is on disk.
+pub enum RangeNews {
+    /// The whole range is on disk.
     Proven { link: LinkId },
-    /// The stretch is incomplete or too long. Nothing of it was sent.
+    /// The range is incomplete or too long. Nothing of it was sent.
     Refused { link: LinkId, why: String },
     /// Whole packets, PROPOSAL and COMMIT for each record.
     Chunk { link: LinkId, bytes: Bytes, is_last: bool },
@@ -80,8 +80,8 @@ pub(crate) fn put_committed(out: &mut Vec<u8>, zxid: Zxid, record: Bytes) {
     Packet::bare(PacketKind::Commit, zxid).encode(out);
 }
 
-/// One stretch being read. Runs on a thread that may block.
-pub struct Stretch {
+/// One range being read. Runs on a thread that may block.
+pub struct JournalRange {
     order: StretchOrder,
     /// The read position in the journal. Restarted for the second pass.
     walk: Walk,
@@ -100,15 +100,15 @@ enum Stage {
     CountingBytes {
         bytes: u64,
     },
-    /// Waiting for [`StretchEffect::ReadOn`].
+    /// Waiting for [`RangeEffect::ReadOn`].
     Waiting,
     Reading,
     Ended,
 }
 
-/// Why a stretch cannot be sent.
+/// Why a range cannot be sent.
 #[derive(Debug, thiserror::Error)]
-enum StretchError {
+enum RangeError {
     /// With the message of [`Walk::next`].
     #[error("{0}")]
     Unreadable(String),
@@ -123,10 +123,10 @@ enum StretchError {
     Shortened,
 }
 
-impl Stretch {
-    pub fn new(order: StretchOrder) -> Stretch {
+impl JournalRange {
+    pub fn new(order: StretchOrder) -> JournalRange {
         let walk = Walk::new(order.journal, order.segments.clone());
-        Stretch { order, walk, stage: Stage::Searching { has_earlier_record: false }, chunk: Vec::new() }
+        JournalRange { order, walk, stage: Stage::Searching { has_earlier_record: false }, chunk: Vec::new() }
     }
 
     /// The next chunk is wanted.
@@ -136,7 +136,7 @@ impl Stretch {
         }
     }
 
-    /// Whether [`Stretch::step`] has something to do.
+    /// Whether [`JournalRange::step`] has something to do.
     pub fn is_busy(&self) -> bool {
         !matches!(self.stage, Stage::Waiting | Stage::Ended)
     }
@@ -146,7 +146,7 @@ impl Stretch {
     }
 
     /// Does some milliseconds of work. Returns news for the replica, if there is any.
-    pub fn step(&mut self, media: &dyn BootMedia) -> Option<StretchNews> {
+    pub fn step(&mut self, media: &dyn BootMedia) -> Option<RangeNews> {
         let link = self.order.link;
         match self.stage {
             Stage::Searching { .. } | Stage::CountingBytes { .. } => match self.continue_first_pass(media) {
@@ -154,39 +154,39 @@ impl Stretch {
                 Ok(true) => {
                     self.walk = Walk::new(self.order.journal, std::mem::take(&mut self.order.segments));
                     self.stage = Stage::Waiting;
-                    Some(StretchNews::Proven { link })
+                    Some(RangeNews::Proven { link })
                 }
                 Err(error) => {
                     self.stage = Stage::Ended;
-                    Some(StretchNews::Refused { link, why: error.to_string() })
+                    Some(RangeNews::Refused { link, why: error.to_string() })
                 }
             },
             Stage::Reading => match self.fill_chunk(media) {
                 Ok(None) => None,
                 Ok(Some(is_last)) => {
                     self.stage = if is_last { Stage::Ended } else { Stage::Waiting };
-                    Some(StretchNews::Chunk { link, bytes: std::mem::take(&mut self.chunk).into(), is_last })
+                    Some(RangeNews::Chunk { link, bytes: std::mem::take(&mut self.chunk).into(), is_last })
                 }
                 Err(error) => {
                     self.stage = Stage::Ended;
-                    Some(StretchNews::Broken { link, why: error.to_string() })
+                    Some(RangeNews::Broken { link, why: error.to_string() })
                 }
             },
             Stage::Waiting | Stage::Ended => None,
         }
     }
 
-    /// Returns true once the whole stretch has been found in the journal.
-    fn continue_first_pass(&mut self, media: &dyn BootMedia) -> Result<bool, StretchError> {
+    /// Returns true once the whole range has been found in the journal.
+    fn continue_first_pass(&mut self, media: &dyn BootMedia) -> Result<bool, RangeError> {
         let StretchOrder { after, through, bytes_max, .. } = self.order;
         // A learner at the beginning of an epoch has all transactions of the epochs before it.
         let is_epoch_start = after.counter() == 0 && after > Zxid::ZERO;
         let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
         let mut scanned_bytes = 0;
         while scanned_bytes < STEP_BYTES {
-            let Some(batch) = self.walk.next(&mut read).map_err(|why| StretchError::Unreadable(why.to_string()))?
+            let Some(batch) = self.walk.next(&mut read).map_err(|why| RangeError::Unreadable(why.to_string()))?
             else {
-                return Err(StretchError::EndsBefore(through));
+                return Err(RangeError::EndsBefore(through));
             };
             scanned_bytes += batch.disk_bytes();
             for (zxid, record) in batch.records() {
@@ -198,18 +198,18 @@ impl Stretch {
                     Stage::Searching { has_earlier_record: true } if is_epoch_start => {
                         self.stage = Stage::CountingBytes { bytes: record.len() as u64 };
                     }
-                    Stage::Searching { .. } => return Err(StretchError::NotInJournal(after)),
+                    Stage::Searching { .. } => return Err(RangeError::NotInJournal(after)),
                     Stage::CountingBytes { bytes } if zxid <= through => *bytes += record.len() as u64,
                     _ => {}
                 }
                 if let Stage::CountingBytes { bytes } = self.stage {
                     if bytes > bytes_max {
-                        return Err(StretchError::TooLong { after, bytes_max });
+                        return Err(RangeError::TooLong { after, bytes_max });
                     }
                     if zxid >= through {
                         return match zxid == through {
                             true => Ok(true),
-                            false => Err(StretchError::NotInJournal(through)),
+                            false => Err(RangeError::NotInJournal(through)),
                         };
                     }
                 }
@@ -230,7 +230,7 @@ impl Stretch {
     }
 
     /// Continues filling the chunk. Returns `Some(is_last)` once the chunk is ready to send.
-    fn fill_chunk(&mut self, media: &dyn BootMedia) -> Result<Option<bool>, StretchError> {
+    fn fill_chunk(&mut self, media: &dyn BootMedia) -> Result<Option<bool>, RangeError> {
         let StretchOrder { after, through, .. } = self.order;
         let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
         let mut scanned_bytes = 0;
@@ -238,8 +238,8 @@ impl Stretch {
             let batch = self
                 .walk
                 .next(&mut read)
-                .map_err(|why| StretchError::Unreadable(why.to_string()))?
-                .ok_or(StretchError::Shortened)?;
+                .map_err(|why| RangeError::Unreadable(why.to_string()))?
+                .ok_or(RangeError::Shortened)?;
             scanned_bytes += batch.disk_bytes();
             for (zxid, record) in batch.records().filter(|(zxid, _)| *zxid > after && *zxid <= through) {
                 put_committed(&mut self.chunk, zxid, Bytes::copy_from_slice(record));
