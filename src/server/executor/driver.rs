@@ -161,17 +161,32 @@ pub(crate) struct Driver {
     backlog_since: Option<Instant>,
     /// The last turn left work for the next one.
     work_left: bool,
-    /// Whether `stop` already knows that clients may be served, and that this shard has sent its last mail.
+    /// Whether `stop` already knows that clients may be served.
     announced_serving: bool,
-    announced_drained: bool,
-    /// When this turn began, every shard had sent its last mail.
-    saw_all_shards_drained: bool,
-    /// The last zxid that was logged when all shards had sent their last mail. It covers the last requests of clients.
-    final_logged_zxid: Option<Zxid>,
-    /// When the stopping server began to close its client connections.
-    closing_since: Option<Instant>,
+    stop_stage: StopStage,
     /// Times the stages of each turn, to log turns that take too long.
     stalls: Stalls,
+}
+
+/// How far this executor has come in a stop. It may skip stages, but never goes back.
+#[derive(Clone, Copy, PartialEq)]
+enum StopStage {
+    /// No stop has begun, or more mail may come for the replica.
+    Undrained,
+    /// `stop` knows that this executor's shard has sent its last mail.
+    ShardDrained,
+    /// When this turn began, every shard had sent its last mail.
+    AllDrained,
+    /// The last requests of clients are logged, up to this zxid.
+    Flushing(Zxid),
+    /// Client connections are being closed, since this time.
+    Closing(Instant),
+}
+
+impl StopStage {
+    fn awaits_shards(self) -> bool {
+        matches!(self, StopStage::Undrained | StopStage::ShardDrained)
+    }
 }
 
 /// How much of the poller's news this turn has taken in.
@@ -249,10 +264,7 @@ impl Driver {
             backlog_since: None,
             work_left: false,
             announced_serving: false,
-            announced_drained: false,
-            saw_all_shards_drained: false,
-            final_logged_zxid: None,
-            closing_since: None,
+            stop_stage: StopStage::Undrained,
             stalls: Stalls::default(),
         })
     }
@@ -310,7 +322,9 @@ impl Driver {
     fn turn(&mut self, now: Now, phase: Phase) -> bool {
         let polled = self.poll();
         let quiescing = phase >= Phase::Quiescing;
-        self.saw_all_shards_drained = quiescing && self.stop.all_drained();
+        if quiescing && self.stop_stage.awaits_shards() && self.stop.all_drained() {
+            self.stop_stage = StopStage::AllDrained;
+        }
         let mut did_work = self.open_connections(now, phase);
         let mut read_all = true;
         let is_outgoing_mail_full = self.shard_out.mail.len() >= limits::MAILBOX_MESSAGES;
@@ -614,23 +628,27 @@ impl Driver {
             return;
         }
         if let Some(shard) = &mut self.shard
-            && !self.announced_drained
+            && self.stop_stage == StopStage::Undrained
             && self.shard_out.mail.is_empty()
             && shard.to_replica.has_room()
         {
-            self.announced_drained = true;
+            self.stop_stage = StopStage::ShardDrained;
             self.stop.shard_is_drained();
         }
         // All shards were drained before this turn took in their mail, so no mail can follow.
         if let Some(replica) = &self.replica
-            && self.saw_all_shards_drained
+            && !self.stop_stage.awaits_shards()
             && self.replica_backlog.is_empty()
             && !replica.from_shards.iter().any(Inbox::has_mail)
             && replica.to_shards.backlog() == 0
         {
             // Wait only for the writes that were logged by now, because other members keep sending more. An idle
             // journal also ends the wait, since no further write is about to become durable.
-            let last = *self.final_logged_zxid.get_or_insert(replica.machine.last_logged());
+            let last = match self.stop_stage {
+                StopStage::Flushing(last) => last,
+                _ => replica.machine.last_logged(),
+            };
+            self.stop_stage = StopStage::Flushing(last);
             if replica.machine.last_durable() >= last || replica.disk.journal_is_idle() {
                 self.stop.enter(Phase::Flushed);
             }
@@ -650,7 +668,11 @@ impl Driver {
                     peers.close_all();
                 }
                 let Some(shard) = &mut self.shard else { return true };
-                let since = *self.closing_since.get_or_insert(now.mono);
+                let since = match self.stop_stage {
+                    StopStage::Closing(since) => since,
+                    _ => now.mono,
+                };
+                self.stop_stage = StopStage::Closing(since);
                 // Hold back output that a pause of the process has made stale. Then queue all remaining watch events.
                 shard.machine.withhold_after_pause(now);
                 while shard.machine.continue_work(false, now, &mut self.shard_out) {}
@@ -691,7 +713,7 @@ impl Driver {
         shard_has_input
             || self.replica.as_ref().is_some_and(ReplicaSide::has_news)
             || self.stop.phase() != phase
-            || (phase == Phase::Quiescing && self.stop.all_drained() && !self.saw_all_shards_drained)
+            || (phase == Phase::Quiescing && self.stop.all_drained() && self.stop_stage.awaits_shards())
     }
 }
 
