@@ -93,19 +93,24 @@ pub(crate) struct Space {
     /// When a restore asked for space, and for how many bytes.
     pub(super) restore_request: Option<(Instant, u64)>,
     pub shortage: Shortage,
-    /// The journal gets no new segment, because the remaining space is reserved for a snapshot.
-    is_paused_at_reserve: bool,
-    /// The journal gets no new segment until a snapshot has tried to use the space that was just freed.
-    snapshot_goes_first: bool,
-    /// The journal gets no new segment until the next measurement. Otherwise a burst of writes could use up the reserve
-    /// between two measurements.
-    awaits_measurement: bool,
+    pause: JournalPause,
     blockage: Blockage,
     /// No snapshot is asked for before this.
     next_snapshot: Instant,
     /// For the gauge `disk_purges`.
     purge_step_count: i64,
     low_throttle: Throttle,
+}
+
+/// The reasons for which the journal gets no new segment. Several can apply at once, and each ends by its own event.
+#[derive(Default)]
+struct JournalPause {
+    /// The remaining space is reserved for a snapshot.
+    at_reserve: bool,
+    /// Until a snapshot has tried to use the space that was just freed.
+    behind_snapshot: bool,
+    /// Until the next measurement. Otherwise a burst of writes could use up the reserve between two measurements.
+    until_measured: bool,
 }
 
 /// The kinds of file that failed for lack of space, and still have to be written.
@@ -143,9 +148,7 @@ impl Default for Space {
             may_have_pre_sync_files: true,
             restore_request: None,
             shortage: Shortage::default(),
-            is_paused_at_reserve: false,
-            snapshot_goes_first: false,
-            awaits_measurement: false,
+            pause: JournalPause::default(),
             blockage: Blockage::new(),
             next_snapshot: Instant(0),
             purge_step_count: 0,
@@ -185,7 +188,7 @@ impl Space {
     }
 
     pub(super) fn on_snapshot_written(&mut self) {
-        (self.shortage.snapshot, self.snapshot_goes_first, self.next_snapshot) = (false, false, Instant(0));
+        (self.shortage.snapshot, self.pause.behind_snapshot, self.next_snapshot) = (false, false, Instant(0));
         self.meter.request();
     }
 
@@ -213,7 +216,7 @@ impl Space {
 
     fn on_measured(&mut self, room: Room, now: Instant) {
         self.meter.on_measured(room, now);
-        self.awaits_measurement &= !self.meter.is_fresh();
+        self.pause.until_measured &= !self.meter.is_fresh();
     }
 
     /// Stores the level of the worse volume, and warns if space is low.
@@ -240,8 +243,7 @@ impl Space {
             _ if is_journal_blocked => ("the journal", JOURNAL),
             _ => return None,
         };
-        let is_at_reserve =
-            volume == JOURNAL && self.is_paused_at_reserve && does_segment_fit && !self.shortage.segment;
+        let is_at_reserve = volume == JOURNAL && self.pause.at_reserve && does_segment_fit && !self.shortage.segment;
         Some(Blocked { what, volume, is_at_reserve })
     }
 }
@@ -266,9 +268,9 @@ impl DiskHandler<'_> {
         let space = &mut self.storage.snapshots.space;
         space.shortage.segment = false;
         space.meter.request();
-        space.awaits_measurement =
+        space.pause.until_measured =
             space.meter.last().is_some_and(|room| room.is_down_to_reserve(3, segment_bytes, snapshot_bytes));
-        self.storage.journal.supply.is_paused |= space.awaits_measurement;
+        self.storage.journal.supply.is_paused |= space.pause.until_measured;
     }
 
     /// Handles a measurement, or a write that failed for lack of space. If the snapshot of a new lineage fails, a
@@ -285,7 +287,7 @@ impl DiskHandler<'_> {
                 self.telemetry.metrics.count(Counter::SnapshotErrorCount);
                 let space = &mut self.storage.snapshots.space;
                 space.on_out_of_space(DATA, snapshot_bytes);
-                (space.snapshot_goes_first, space.next_snapshot) = (false, now.mono.plus_ms(SNAPSHOT_RETRY_MS));
+                (space.pause.behind_snapshot, space.next_snapshot) = (false, now.mono.plus_ms(SNAPSHOT_RETRY_MS));
                 if self.storage.lineage.is_replacing_disk() {
                     space.shortage.lineage = Some((now.mono, snapshot_bytes));
                 } else if !std::mem::replace(&mut space.shortage.snapshot, true) {
@@ -324,8 +326,8 @@ impl DiskHandler<'_> {
     pub(crate) fn drop_blocking_records(&mut self, is_sync_unfinished: bool, out: &mut Effects) -> bool {
         let space = &self.storage.snapshots.space;
         let awaits_rename = self.storage.snapshots.is_fully_written() && !space.keeps_files;
-        let is_stuck = (awaits_rename || (is_sync_unfinished && space.is_paused_at_reserve))
-            && !self.storage.snapshots.is_renaming();
+        let is_stuck =
+            (awaits_rename || (is_sync_unfinished && space.pause.at_reserve)) && !self.storage.snapshots.is_renaming();
         if !(is_stuck && self.storage.lineage.matches_disk() && self.storage.journal.forget_queue()) {
             return false;
         }
@@ -403,7 +405,7 @@ impl DiskHandler<'_> {
 
 impl Storage {
     /// Whether to request a snapshot now. The reasons are that the last snapshot did not fit, that
-    /// `snapshot_goes_first` is set, or that nothing is left to purge. `frees_segment`: a snapshot would allow a
+    /// the journal waits behind one, or that nothing is left to purge. `frees_segment`: a snapshot would allow a
     /// segment to be deleted.
     fn wants_snapshot(
         &mut self,
@@ -416,10 +418,10 @@ impl Storage {
         let (is_busy, is_fully_written) = (self.snapshots.is_busy(), self.snapshots.is_fully_written());
         let space = &mut self.snapshots.space;
         let fits = outlook.measured.may_take(outlook.snapshot_bytes);
-        space.snapshot_goes_first &= frees_segment && fits && !is_fully_written;
+        space.pause.behind_snapshot &= frees_segment && fits && !is_fully_written;
         let is_last_resort =
             is_purge_exhausted && outlook.levels[JOURNAL] == Level::Short && frees_segment && !space.keeps_files;
-        let is_wanted = space.shortage.snapshot || space.snapshot_goes_first || is_last_resort;
+        let is_wanted = space.shortage.snapshot || space.pause.behind_snapshot || is_last_resort;
         let is_due = is_wanted && policy.may_snapshot && fits && !is_busy && now >= space.next_snapshot;
         if is_due {
             space.next_snapshot = now.plus_ms(SNAPSHOT_RETRY_MS);
@@ -454,9 +456,9 @@ impl Storage {
     fn pace_journal(&mut self, outlook: &Outlook, policy: SpacePolicy, frees_segment: bool) -> bool {
         let is_paused_at_reserve = outlook.is_down_to_reserve && self.keeps_reserve(outlook, policy, frees_segment);
         let (space, supply) = (&mut self.snapshots.space, &mut self.journal.supply);
-        space.is_paused_at_reserve = is_paused_at_reserve;
-        let lacks_space = space.meter.has_write_failed(JOURNAL) || is_paused_at_reserve || space.snapshot_goes_first;
-        supply.is_paused = lacks_space || space.awaits_measurement;
+        space.pause.at_reserve = is_paused_at_reserve;
+        let lacks_space = space.meter.has_write_failed(JOURNAL) || is_paused_at_reserve || space.pause.behind_snapshot;
+        supply.is_paused = lacks_space || space.pause.until_measured;
         supply.is_awaited && (lacks_space || space.shortage.segment)
     }
 
@@ -467,7 +469,7 @@ impl Storage {
         let space = &mut self.snapshots.space;
         if space.level == Level::Short && mark("the room of a discarded snapshot is measured") {
             space.meter.request();
-            (space.awaits_measurement, self.journal.supply.is_paused) = (true, true);
+            (space.pause.until_measured, self.journal.supply.is_paused) = (true, true);
         }
     }
 

@@ -42,7 +42,7 @@ impl Storage {
             && !committed.is_some_and(|zxid| self.free_space(settings, is_short, zxid, now, out));
         // After deletions, pause the journal until the next measurement. A snapshot may need all the freed space.
         let space = &mut self.snapshots.space;
-        space.awaits_measurement |=
+        space.pause.until_measured |=
             outlook.is_down_to_reserve && space.meter.is_requested() && mark("freed room waits for a measurement");
         is_exhausted
     }
@@ -128,7 +128,7 @@ impl Storage {
             space.meter.request();
             let is_under_quota = space.meter.suspects_quota();
             if is_under_quota && snapshots_left < settings.snapshots.retain_count {
-                (space.snapshot_goes_first, space.next_snapshot) = (true, now.mono);
+                (space.pause.behind_snapshot, space.next_snapshot) = (true, now.mono);
             }
         }
         step
