@@ -4,7 +4,7 @@ use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::{Audited, ToShard};
 use ringkeeper_wire::base::{Instant, ShardId, Zxid};
 
-use super::{PeerEffect, ReloadOrder, ReloadResult, RangeEffect, RangeNews};
+use super::{PeerEffect, RangeEffect, RangeNews, ReloadOrder, ReloadResult};
 
 /// Why the server must stop.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -43,6 +43,7 @@ pub(crate) mod loss_monitor;
 mod new_segment;
 pub(crate) mod packer;
 pub(crate) mod progress;
+pub(crate) mod ranges;
 pub(crate) mod read_throttle;
 #[allow(unsafe_code)]
 mod reusable;
@@ -51,6 +52,5 @@ pub(crate) mod segment_file;
 pub(crate) mod set_aside;
 mod snapshot_check;
 mod snapshot_load;
-pub(crate) mod ranges;
 mod write_throttle;
 pub(crate) mod writer_log;

@@ -5,7 +5,7 @@
 
 use ringkeeper_machines::replica;
 use ringkeeper_machines::replica::{
-    EpochFile, PeerEffect, PeerNews, ReadEffect, ReadNews, ReloadOrder, JournalRange, RangeEffect, RangeNews,
+    EpochFile, JournalRange, PeerEffect, PeerNews, RangeEffect, RangeNews, ReadEffect, ReadNews, ReloadOrder,
 };
 use ringkeeper_state::journal::{Batch, DiskEffect, DiskNews};
 use ringkeeper_state::mail::{ToReplica, ToShard};

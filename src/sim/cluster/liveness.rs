@@ -307,7 +307,9 @@ impl<M: Machine> Cluster<M> {
     /// Sends a write from a client that is not connected to `member`.
     fn write_elsewhere(&mut self, member: usize) {
         let mut up = self.clients.iter().zip(&self.member_of_client);
-        if let Some(writer) = up.position(|(client, location)| client.state == ClientState::Up && *location != Some(member)) {
+        if let Some(writer) =
+            up.position(|(client, location)| client.state == ClientState::Up && *location != Some(member))
+        {
             self.send_requests(writer, vec![Op::SetData { path: "/".into(), data: None, version: -1 }]);
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ringkeeper_machines::replica::{EpochFile, Lists, JournalRange};
+use ringkeeper_machines::replica::{EpochFile, JournalRange, Lists};
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::journal::BatchId;
 use ringkeeper_state::mail::{ToReplica, ToShard};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::Packet;
-use ringkeeper_wire::codec::succession::{LOCATIONS, SessionLocation, PREPARE};
+use ringkeeper_wire::codec::succession::{LOCATIONS, PREPARE, SessionLocation};
 use ringkeeper_wire::marks::mark;
 
 use super::{Leader, LeaderEffect};
@@ -101,7 +101,12 @@ impl Leader {
     }
 
     /// Tells the successor which member the client of each session is connected to.
-    pub fn send_session_locations(&mut self, successor: ServerId, locations: &[SessionLocation], out: &mut Vec<LeaderEffect>) {
+    pub fn send_session_locations(
+        &mut self,
+        successor: ServerId,
+        locations: &[SessionLocation],
+        out: &mut Vec<LeaderEffect>,
+    ) {
         self.send_to(successor, &Packet::with(LOCATIONS, Zxid::NONE, SessionLocation::encode_all(locations)), out);
     }
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkeeper_machines::replica::{
-    self, Effects, EmptyDisk, EnsembleSettings, EpochFile, PeerEffect, PeerNews, PeerPort, ReadEffect, ReadNews,
-    Replica, Settings, SnapshotSettings, JournalRange, RangeEffect, RangeNews,
+    self, Effects, EmptyDisk, EnsembleSettings, EpochFile, JournalRange, PeerEffect, PeerNews, PeerPort, RangeEffect,
+    RangeNews, ReadEffect, ReadNews, Replica, Settings, SnapshotSettings,
 };
 use ringkeeper_state::journal::{self, DiskEffect, DiskNews, Rewound};
 use ringkeeper_state::mail::{Service, ToReplica, ToShard};

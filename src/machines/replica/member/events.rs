@@ -21,7 +21,7 @@ use super::steps::{Step, Steps};
 use super::write_path::{count_acks, on_durable};
 use super::{Member, keeper, writers};
 use crate::replica::core::{Core, EndAt};
-use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, ReloadResult, RangeNews};
+use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, RangeNews, ReloadResult};
 use ringkeeper_state::room::RoomNews;
 
 /// The core, the time and the effects buffer, borrowed for one event. A driver's turn may have many events, and ends
@@ -303,10 +303,14 @@ impl Member {
     fn check(&self, core: &Core) {
         core.check();
         assert!(core.proposals.unsent.is_empty(), "something was ordered and not sent");
-        let serves_without_leader =
-            self.clients.service() == Service::Everybody && !self.role.is_in_epoch() && self.clients.grace_period.is_none();
+        let serves_without_leader = self.clients.service() == Service::Everybody
+            && !self.role.is_in_epoch()
+            && self.clients.grace_period.is_none();
         assert!(!serves_without_leader, "clients are served without a leader");
-        assert!(self.clients.grace_period.is_none() || !self.role.is_in_epoch(), "a grace period outlasts the beginning of an epoch");
+        assert!(
+            self.clients.grace_period.is_none() || !self.role.is_in_epoch(),
+            "a grace period outlasts the beginning of an epoch"
+        );
         debug_assert!(
             matches!(self.role, Role::Leading(_) | Role::Following(_)) || self.links.of_role().is_empty(),
             "a role's links are closed when it ends"

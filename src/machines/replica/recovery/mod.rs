@@ -10,8 +10,8 @@ mod media;
 mod old_purges;
 mod prefetch;
 mod proof;
-mod rebuild;
 mod range;
+mod rebuild;
 
 pub(super) use commits::CommitsOnDisk;
 
@@ -23,6 +23,6 @@ pub(super) use old_purges::may_lack_overlap_segment;
 pub use old_purges::{OldPurge, check_old_purge};
 pub(super) use proof::{EpochDamage, highest_known_epochs};
 pub use proof::{verify_epochs, verify_journal};
-pub use rebuild::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};
 pub(super) use range::put_committed;
 pub use range::{JournalRange, RangeEffect, RangeNews, StretchOrder};
+pub use rebuild::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};

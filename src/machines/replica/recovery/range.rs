@@ -184,8 +184,7 @@ impl JournalRange {
         let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
         let mut scanned_bytes = 0;
         while scanned_bytes < STEP_BYTES {
-            let Some(batch) = self.walk.next(&mut read).map_err(|why| RangeError::Unreadable(why.to_string()))?
-            else {
+            let Some(batch) = self.walk.next(&mut read).map_err(|why| RangeError::Unreadable(why.to_string()))? else {
                 return Err(RangeError::EndsBefore(through));
             };
             scanned_bytes += batch.disk_bytes();

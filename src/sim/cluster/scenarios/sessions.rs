@@ -159,7 +159,9 @@ fn look_for_a_slow_write(s: &mut Script, attached: usize, next: usize) -> Step {
 #[test]
 fn a_client_reconnects_while_its_write_waits_for_the_disks() {
     for (attached, next) in [(2, 0), (2, 1), (2, 2), (0, 0), (0, 1)] {
-        scenario(&fault_free_plan(), "reads wait for the move", Invariant(6), |s| look_for_a_slow_write(s, attached, next));
+        scenario(&fault_free_plan(), "reads wait for the move", Invariant(6), |s| {
+            look_for_a_slow_write(s, attached, next)
+        });
     }
 }
 
@@ -169,7 +171,9 @@ fn a_client_reconnects_while_its_write_waits_for_the_disks() {
 fn a_local_session_reconnects_while_its_write_waits_for_the_disks() {
     let plan = Plan { local_sessions: true, ..fault_free_plan() };
     for attached in 0..2 {
-        scenario(&plan, "a local session waits for its writes", Invariant(6), |s| look_for_a_slow_write(s, attached, attached));
+        scenario(&plan, "a local session waits for its writes", Invariant(6), |s| {
+            look_for_a_slow_write(s, attached, attached)
+        });
     }
 }
 

@@ -45,7 +45,8 @@ impl Model for HandOver {
         for epochs in [None, Some((2, 2)), Some((1, 2)), Some((2, i64::MAX)), Some((1, i64::MAX))] {
             for (hold_ms, next) in [0, 500, 10_000].into_iter().flat_map(|ms| [(ms, 2), (ms, 3)]) {
                 let epochs = epochs.map(|(first, last)| Epoch(first)..=Epoch(last));
-                let crashed = GracePeriod { lost: Epoch(1), began: now, until: now.plus_ms(hold_ms), epochs, announced: None };
+                let crashed =
+                    GracePeriod { lost: Epoch(1), began: now, until: now.plus_ms(hold_ms), epochs, announced: None };
                 let mut planned = crashed.clone();
                 marks::record(self.0, || planned.announce(Epoch(next), now.plus_ms(1_000)));
                 states.push(State { crashed: Some(crashed), planned: Some(planned), now, has_resumed: false });

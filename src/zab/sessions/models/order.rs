@@ -364,7 +364,8 @@ impl Model for Order {
             Step::Order(at) => {
                 let request = *s.members[at].link.first()?;
                 s.members[at].link.remove(0);
-                let is_located_there = s.location.is_none_or(|location| location == at) || !self.has(Rule::LeaderChecksOwner);
+                let is_located_there =
+                    s.location.is_none_or(|location| location == at) || !self.has(Rule::LeaderChecksOwner);
                 let takes_effect = is_located_there || matches!(request, Request::Move { .. });
                 s.location = if takes_effect { Some(at) } else { s.location };
                 s.log.push((request, takes_effect || self.is_close(request)));

@@ -52,7 +52,13 @@ impl Member {
             let first_epoch = self.clients.first_epoch_for_learner(following, &self.ensemble, cx.core);
             // The clients have been waiting since the leader fell silent.
             let waits_since = following.suspicion.since().unwrap_or(cx.now.mono);
-            return self.clients.new_grace_period(following.epoch(), first_epoch, waits_since, &self.ensemble, cx.now.mono);
+            return self.clients.new_grace_period(
+                following.epoch(),
+                first_epoch,
+                waits_since,
+                &self.ensemble,
+                cx.now.mono,
+            );
         }
         // This server leads. It keeps no clients through an election if its disk is stalled, or in the middle of a
         // restore or a reconfiguration. A parked `reconfig` still waits for new voters, and a committed `reconfig` may
@@ -231,7 +237,12 @@ impl Clients {
 
     /// Disconnects the held clients unless they may continue in `epoch`. Call before the shards receive the last
     /// commits of the previous epoch.
-    pub(crate) fn carry_grace_period_into(&mut self, epoch: Epoch, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
+    pub(crate) fn carry_grace_period_into(
+        &mut self,
+        epoch: Epoch,
+        epoch_change: &mut EpochChange,
+        cx: &mut Context<'_>,
+    ) {
         if !self.grace_period.as_ref().is_some_and(|grace| grace.leads_to(epoch)) {
             return self.give_up_grace_period(
                 "the journal does not show whether the clients have reconnected to other members",

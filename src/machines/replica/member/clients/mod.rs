@@ -3,8 +3,8 @@
 
 pub(super) mod barriers;
 pub(super) mod expiry;
-pub(super) mod grants;
 mod grace_period;
+pub(super) mod grants;
 pub(super) mod leases;
 pub(super) mod moves;
 pub(super) mod queue;
@@ -55,7 +55,8 @@ pub(crate) struct Clients {
     /// The connection and xid of each write that was resubmitted when the last leader was lost.
     resubmitted: BTreeSet<(Origin, i32)>,
     me: ServerId,
-    /// Which clients the shards serve. `Everybody` implies that this member is in an epoch, or that `hold` is set.
+    /// Which clients the shards serve. `Everybody` implies that this member is in an epoch, or that `grace_period`
+    /// is set.
     service: Service,
     /// Whether the shards advertise ClickHouse Keeper's write operations. Equals the value last sent to them.
     has_keeper_writes: bool,

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::replica::{Effects, ReadEffect, RangeEffect, RangeNews, StretchOrder};
+use crate::replica::{Effects, RangeEffect, RangeNews, ReadEffect, StretchOrder};
 use bytes::Bytes;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
