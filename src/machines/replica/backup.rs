@@ -85,13 +85,12 @@ impl RestoreLimits {
 
 impl Replica {
     pub fn restore_limits(&self) -> RestoreLimits {
-        let (tree_bytes, indexes) = self.core.capacity.limit();
+        let (tree_bytes, indexes) = self.core.tree_limit();
         RestoreLimits {
             tree_bytes,
             indexes,
             // Element 1 is the limit after a purge of all old files.
-            disk_bytes: self.core.storage.backup_bytes_max(&self.core.sessions, &self.core.settings, &self.core.tree)
-                [1],
+            disk_bytes: self.core.backup_bytes_max()[1],
         }
     }
 
@@ -100,14 +99,14 @@ impl Replica {
     /// Errors: the backup can never fit. Nothing is purged in that case.
     pub fn make_room_for_backup(&mut self, bytes: u64, now: Now) -> Result<bool, String> {
         self.restore_limits().check_disk(bytes)?;
-        self.core.storage.request_space_for_restore(bytes, now);
+        self.core.request_space_for_restore(bytes, now);
         // Index 0 is the limit with the space that is free now.
-        Ok(bytes <= self.core.storage.backup_bytes_max(&self.core.sessions, &self.core.settings, &self.core.tree)[0])
+        Ok(bytes <= self.core.backup_bytes_max()[0])
     }
 
     /// The times of the last backups and of the oldest state in the history. The driver sets them for the metrics.
     pub fn recovery_points(&mut self) -> &mut RecoveryPoints {
-        &mut self.core.telemetry.recovery_points
+        &mut self.core.telemetry_mut().recovery_points
     }
 
     /// Returns the state, including uncommitted proposals, and also requests a snapshot on this server's disk. The
@@ -116,17 +115,16 @@ impl Replica {
         let ((state, ticket), core) = (self.freeze(), &mut self.core);
         // A snapshot file is only completed once its zxid is in the journal. That never happens for the zxid of an
         // epoch without transactions, or on an observer that does not log.
-        let is_for_disk =
-            state.zxid == core.storage.journal.last_appended() && core.storage.snapshots.newest() < Some(state.zxid);
-        core.storage.snapshots.is_requested |= is_for_disk;
+        let is_for_disk = state.zxid == core.journal().last_appended() && core.snapshots().newest() < Some(state.zxid);
+        core.request_snapshot_if(is_for_disk);
         (state, SnapshotTicket { is_for_disk, ..ticket })
     }
 
     /// Like [`Replica::take_snapshot`], but writes nothing. So it needs no disk space and delays no journal sync.
     pub fn freeze(&self) -> (Frozen, SnapshotTicket) {
-        let (core, zxid) = (&self.core, self.core.zxids.proposed);
-        let ticket = SnapshotTicket { zxid, replacements: core.storage.replacements, is_for_disk: false };
-        (Frozen::new(&core.tree, core.sessions.table.iter(), zxid), ticket)
+        let (core, zxid) = (&self.core, self.core.proposed());
+        let ticket = SnapshotTicket { zxid, replacements: core.storage().replacements, is_for_disk: false };
+        (Frozen::new(core.tree(), core.session_table().iter(), zxid), ticket)
     }
 
     /// Returns `None` until the state is committed and on disk, or an error if that can no longer happen.
@@ -134,19 +132,16 @@ impl Replica {
         let core = &self.core;
         // A member can commit only while it has an established leader. A standalone server always can.
         let may_commit = self.member.as_ref().is_none_or(|member| member.role.is_in_epoch());
-        let is_committed = core.zxids.committed >= ticket.zxid;
+        let is_committed = core.committed() >= ticket.zxid;
         // The first two conditions mean that the data has been replaced, or is being replaced.
-        if core.storage.replacements != ticket.replacements
-            || !core.storage.lineage.matches_disk()
-            || !(is_committed || may_commit)
-        {
+        if core.storage().replacements != ticket.replacements || !core.matches_disk() || !(is_committed || may_commit) {
             return Some(Err(
                 "The server has lost its leader, or was given other data, before the state was committed; try again",
             ));
         }
-        if ticket.is_for_disk && core.storage.snapshots.newest() < Some(ticket.zxid) {
+        if ticket.is_for_disk && core.snapshots().newest() < Some(ticket.zxid) {
             // The file is not there yet. If no snapshot is pending any more, the write has failed.
-            return (!core.storage.snapshots.is_busy())
+            return (!core.snapshots().is_busy())
                 .then_some(Err("The snapshot could not be written to dataDir; the server's log says why"));
         }
         is_committed.then_some(Ok(()))
@@ -154,16 +149,16 @@ impl Replica {
 
     /// Returns the journal's identity, and its segments starting with the segment that would contain `zxid`.
     pub fn journal_from(&self, zxid: Zxid) -> (u64, Vec<ringkeeper_state::journal::SegmentId>) {
-        (self.core.storage.journal.id(), self.core.storage.journal.segments_from(zxid))
+        (self.core.journal().id(), self.core.journal().segments_from(zxid))
     }
 
     /// Checks that this server can restore a backup now. The error is a message for the operator.
     pub fn may_restore(&self) -> Result<(), &'static str> {
-        if self.core.restore.is_pending() {
+        if self.core.restore_stage().is_pending() {
             return Err("Another restore is under way");
         }
         // A member must be the established leader. A standalone server must have completed a journal write.
-        match self.member.as_ref().map_or(self.core.storage.has_durable_batch, |member| member.role.orders_writes()) {
+        match self.member.as_ref().map_or(self.core.storage().has_durable_batch, |member| member.role.orders_writes()) {
             true => Ok(()),
             false if self.member.is_none() => Err("This server is still starting. Try again when it serves clients"),
             false => Err("Send the snapshot to the leader only, which passes it to all members. The admin command \
@@ -178,10 +173,13 @@ impl Replica {
         if wait.holders > 0 && mark("a restore waits for the holders") {
             let (sessions, timeout_ms) = (wait.holders, wait.timeout_ms);
             tracing::info!(sessions, timeout_ms, "the restore waits until the sessions with ephemeral znodes expire");
-            self.core.restore = Restore::Evicting(Box::new(state), self.core.sessions.clock.now().plus_ms(wait.ms_max));
+            self.core.advance_restore(Restore::Evicting(
+                Box::new(state),
+                self.core.expiry_clock().now().plus_ms(wait.ms_max),
+            ));
             return Ok(());
         }
-        self.core.restore = Restore::Waiting(Box::new(state));
+        self.core.advance_restore(Restore::Waiting(Box::new(state)));
         if self.member.is_none() {
             // Make the shards stop serving. A member does that later, when its epoch ends.
             self.core.send_service_to_shards(out);
@@ -191,7 +189,7 @@ impl Replica {
 
     /// Gives up a restore that still waits for sessions to expire. A restore that is past that wait continues.
     pub fn cancel_restore(&mut self) {
-        if matches!(self.core.restore, Restore::Evicting(..)) {
+        if matches!(self.core.restore_stage(), Restore::Evicting(..)) {
             tracing::info!("the restore is cancelled, because its caller has disconnected");
             self.core.end_restore(Err(RestoreFailure::CallerLeft));
         }
@@ -199,7 +197,7 @@ impl Replica {
 
     /// How the last restore has ended; `None` while it is under way.
     pub fn restore_outcome(&self) -> Option<Result<Zxid, RestoreFailure>> {
-        match self.core.restore {
+        match *self.core.restore_stage() {
             Restore::Over(outcome) => outcome,
             _ => None,
         }

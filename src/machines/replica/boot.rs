@@ -86,16 +86,15 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     let ensemble = settings.ensemble.take();
     let mut core =
         Core::new(state, position, settings, SnapshotsOnDisk { files, loaded: snapshot }, unreadable, seed, now);
-    core.storage.snapshots.on_replayed(replayed, recent.replayed_bytes);
-    core.storage.snapshots.is_requested = needs_snapshot;
+    core.on_replayed(replayed, recent.replayed_bytes, needs_snapshot);
     let member = ensemble.zip(epochs).map(|(settings, epochs)| {
         // Data counts as prepared only if nothing has been logged since the restore.
-        let prepared = snapshot.filter(|zxid| replayed == 0 && is_prepared(&core.tree, *zxid));
+        let prepared = snapshot.filter(|zxid| replayed == 0 && is_prepared(core.tree(), *zxid));
         let turn = &mut Turn { core: &mut core, now, out: &mut effects };
         Member::start(settings, (epochs, commits), recent.records.into(), snapshot_count, prepared, seed, turn)
     });
     if damaged.is_some() {
-        core.storage.journal.restart(Zxid::ZERO);
+        core.abandon_damaged_journal();
     } else if snapshot_count == 0 && member.as_ref().is_none_or(|member| member.data.has_votable_data()) {
         // A restart does not need this first snapshot, but tools that read the directory do. A member that has lost its
         // data writes none, because its next start would then mistake it for a new member.

@@ -73,7 +73,7 @@ impl Replica {
     ) -> Ending {
         let core = &mut self.core;
         match &mut self.member {
-            _ if core.storage.failed || core.restore.is_under_way() => Ending::NotNow,
+            _ if core.has_disk_failed() || core.is_restoring() => Ending::NotNow,
             Some(member) => member.on_end_session(session, by, end_at, &mut Turn { core, now, out }),
             // A standalone server has no `member`, and handles the request itself.
             None if core.service() == Service::Nobody => Ending::NotNow,
@@ -93,18 +93,18 @@ impl Replica {
         let holders = match (end_at, session) {
             (EndAt::Once, _) => Vec::new(),
             (EndAt::Expiry, None) => core.holders().collect(),
-            (EndAt::Expiry, Some(_)) => Vec::from_iter(session.filter(|it| core.tree.ephemeral_count_of(*it) > 0)),
+            (EndAt::Expiry, Some(_)) => Vec::from_iter(session.filter(|it| core.tree().ephemeral_count_of(*it) > 0)),
         };
         for holder in holders {
-            let table = &core.sessions.table;
+            let table = core.session_table();
             let timeout_ms = table.timeout_ms(holder).max(table.longest_timeout_ms(holder)).unwrap_or(0);
             wait.holders += 1;
-            wait.ephemerals += core.tree.ephemeral_count_of(holder);
+            wait.ephemerals += core.tree().ephemeral_count_of(holder);
             wait.timeout_ms = wait.timeout_ms.max(timeout_ms.max(0) as u64);
         }
         if wait.holders > 0 {
             // The bounds of expiry in `zab/sessions.md`: promise 5, observer masters, and members without leases.
-            let tick_ms = core.settings.tick_ms;
+            let tick_ms = core.settings().tick_ms;
             let sync_ms = self.member.as_ref().map(|member| member.ensemble.settings.sync_ms());
             let expiry_ms =
                 sync_ms.map_or(wait.timeout_ms, |sync_ms| wait.timeout_ms * 21 / 10 + 3_000 + 3 * (sync_ms + tick_ms));
@@ -115,7 +115,7 @@ impl Replica {
 
     /// Whether the session exists, counting uncommitted proposals. `None`: this server has no leader.
     pub fn has_session(&self, session: SessionId) -> Option<bool> {
-        self.is_serving().then(|| self.core.sessions.table.contains(session))
+        self.is_serving().then(|| self.core.has_session(session))
     }
 
     /// Whether the session's end is committed. Poll this with the same `gone_by`, which starts as `None`.
@@ -125,16 +125,16 @@ impl Replica {
     /// zxid, so it is committed once that zxid is. `gone_by` is reset if the leader is lost or the session reappears,
     /// because a new leader may truncate the closeSession.
     pub fn has_session_ended(&self, session: SessionId, gone_by: &mut Option<Zxid>) -> bool {
-        *gone_by = (self.has_session(session) == Some(false)).then(|| gone_by.unwrap_or(self.core.zxids.proposed));
-        gone_by.is_some_and(|zxid| zxid <= self.core.zxids.committed)
+        *gone_by = (self.has_session(session) == Some(false)).then(|| gone_by.unwrap_or(self.core.proposed()));
+        gone_by.is_some_and(|zxid| zxid <= self.core.committed())
     }
 }
 
 impl Core {
     /// The outcome that ending this global session would have. Changes nothing.
     pub(super) fn ending_of(&self, session: SessionId) -> Ending {
-        match self.sessions.table.contains(session) {
-            true => Ending::Begun { ephemerals: self.tree.ephemeral_count_of(session) },
+        match self.session_table().contains(session) {
+            true => Ending::Begun { ephemerals: self.tree().ephemeral_count_of(session) },
             false => Ending::Unknown,
         }
     }

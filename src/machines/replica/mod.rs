@@ -77,7 +77,7 @@ impl Replica {
     pub fn prefetch(&self, mail: &[ToReplica]) {
         // Only a standalone server or a leader validates requests against its tree.
         if self.member.as_ref().is_none_or(|member| member.role.orders_writes()) {
-            self.core.tree.prefetch(mail.iter().filter_map(|mail| match mail {
+            self.core.tree().prefetch(mail.iter().filter_map(|mail| match mail {
                 ToReplica::Submit(submit) => request::first_path(&submit.body),
                 _ => None,
             }));
@@ -94,18 +94,18 @@ impl Replica {
 
     /// Records when the replica's part of this turn begins, to time the stages of writes. Optional.
     pub fn on_clock(&mut self, now: Instant) {
-        self.core.telemetry.stages.on_clock(now);
+        self.core.telemetry_mut().stages.on_clock(now);
     }
 
     /// Records that this turn's requests were ordered by `now`, to time the stages of writes. The replica cannot
     /// measure that itself, because it gets one timestamp per turn. Optional.
     pub fn on_ordered(&mut self, now: Instant) {
-        self.core.telemetry.stages.on_validated(self.core.zxids.proposed, now);
+        self.core.time_validation(now);
     }
 
     /// The last slow requests of this server's clients, oldest first.
     pub fn slow_requests(&self) -> Vec<Slow> {
-        self.core.telemetry.slow.last.iter().cloned().collect()
+        self.core.telemetry().slow.last.iter().cloned().collect()
     }
 
     /// Applies the settings that can change while the server runs.
@@ -116,15 +116,12 @@ impl Replica {
 
     /// Passes the settings that can change to the parts that use them.
     fn take_live_settings(&mut self) {
-        let Core { settings, capacity, storage, .. } = &mut self.core;
-        capacity.set_limit(settings, settings.tree_limit);
-        storage.snapshots.space.keeps_files = !settings.purges_when_full;
-        storage.snapshots.waits_for_bytes = settings.snapshots_by_bytes;
+        self.core.take_live_settings();
         if let Some(member) = &mut self.member {
             // The transactions cached for learners may use a quarter as much memory as the tree.
-            member.limit_committed_log(settings.tree_limit.bytes / 4);
+            member.limit_committed_log(self.core.settings().tree_limit.bytes / 4);
         }
-        self.spare_history(self.core.settings.spares_history);
+        self.spare_history(self.core.settings().spares_history);
     }
 
     /// Call after the last event of a turn. Writes the queued records as one batch.
@@ -141,7 +138,7 @@ impl Replica {
     /// measurements.
     #[inline]
     fn add_disk_requests(&mut self, out: &mut Effects) {
-        if let Some(order) = self.core.storage.snapshots.space.meter.take_request() {
+        if let Some(order) = self.core.take_measurement_request() {
             out.disk.push(DiskEffect::Measure(order));
         }
         if let Some(order) = self.take_rewind() {
@@ -151,9 +148,7 @@ impl Replica {
 
     /// Runs the periodic work. Call about every [`Replica::TICK_MS`] milliseconds.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
-        self.core.capacity.warn_of_tree_size(&self.core.tree, now);
-        // Start a new chain of writer notes if the current chain is too old or too large.
-        self.core.writers.renew_when_due(self.core.zxids.proposed, self.core.sessions.table.len(), now.mono);
+        self.core.begin_tick(now);
         match &mut self.member {
             None => self.core.on_tick(now, out),
             Some(member) => member.on_tick(&mut Turn { core: &mut self.core, now, out }),
@@ -187,13 +182,13 @@ impl Replica {
     /// Whether free disk space is below the warning threshold. The driver should then verify snapshots at full speed,
     /// because old files can only be deleted after a newer snapshot is verified.
     pub fn is_low_on_space(&self) -> bool {
-        !self.core.storage.snapshots.space.is_ample()
+        !self.core.space().is_ample()
     }
 
     /// Whether disk space is low, and the server is verifying a snapshot or deleting files. The journal may run out of
     /// space if that takes long, so indexing stops and listings of the history are slowed meanwhile.
     pub fn is_purge_urgent(&self) -> bool {
-        self.is_low_on_space() && self.core.storage.snapshots.is_freeing_space()
+        self.is_low_on_space() && self.core.snapshots().is_freeing_space()
     }
 
     /// Handles a measurement of the free disk space, or a write that failed for lack of space.
@@ -249,13 +244,13 @@ impl Replica {
     pub fn on_identity(&mut self, kept: Option<Identity>, fresh: EnsembleId) {
         match &mut self.member {
             Some(member) => member.on_identity(kept, fresh),
-            None => self.core.telemetry.standalone_identity = kept,
+            None => self.core.telemetry_mut().standalone_identity = kept,
         }
     }
 
     /// The agreed identity of the data, also on a standalone server.
     pub fn ensemble_id(&self) -> Option<EnsembleId> {
-        self.identity().or(self.core.telemetry.standalone_identity)?.agreed()
+        self.identity().or(self.core.telemetry().standalone_identity)?.agreed()
     }
 
     /// A member's ensemble identity, for the driver to store.
@@ -266,9 +261,9 @@ impl Replica {
     /// The durable progress, which the driver stores so that the next start can detect lost data. `None` means no
     /// change.
     pub fn progress(&self) -> Option<JournalProgress> {
-        let progress = self.core.storage.journal_progress()?;
+        let progress = self.core.storage().journal_progress()?;
         // A standalone server has no epochs. A damaged member keeps the progress that it had at startup.
-        let Some(member) = self.member.as_ref().filter(|_| !self.core.storage.is_damaged()) else {
+        let Some(member) = self.member.as_ref().filter(|_| !self.core.storage().is_damaged()) else {
             return Some(progress);
         };
         let (accepted, current) = member.data.epochs.on_disk()?;
@@ -350,12 +345,12 @@ impl Replica {
         if let Some(shared) = self.member.as_mut().and_then(|member| member.shared_secret.as_mut()) {
             shared.is_migrating = facts.is_migrating;
         }
-        self.core.telemetry.on_host(facts);
+        self.core.telemetry_mut().on_host(facts);
     }
 
     /// The replica's part of a monitoring report, for a driver that collects the shards' parts itself.
     pub fn report(&mut self, kind: SurveyKind, now: Now) -> ReplicaReport {
-        self.core.telemetry.apply_survey(kind);
+        self.core.telemetry_mut().apply_survey(kind);
         if let Some(member) = &mut self.member {
             member.apply_survey(kind);
         }
@@ -367,7 +362,7 @@ impl Replica {
 
     /// The metrics, so that the driver can add its own counts.
     pub fn metrics(&mut self) -> &mut Metrics {
-        &mut self.core.telemetry.metrics
+        self.core.metrics()
     }
 
     /// Whether this server serves clients, or is an established leader. False while clients wait for an election.
@@ -380,14 +375,14 @@ impl Replica {
 
     /// How long the start took; its driver measured it.
     pub fn on_started(&mut self, times: &StartTimes) {
-        self.core.telemetry.on_started(times);
+        self.core.telemetry_mut().on_started(times);
     }
 
     /// Whether the driver may accept clients. A standalone server waits until its first journal write is durable.
     /// Before that, the recovered data may exist only in the page cache, and the disk may not be writable. A member
     /// need not wait here, because it tells its shards when to serve.
     pub fn may_serve(&self) -> bool {
-        (self.core.storage.has_durable_batch || self.member.is_some()) && !self.core.storage.failed
+        (self.core.storage().has_durable_batch || self.member.is_some()) && !self.core.has_disk_failed()
     }
 
     /// Whether this server leads, or is becoming the leader. If so, its followers' acknowledgements can commit a write
@@ -404,7 +399,7 @@ impl Replica {
 
     /// The tree, including uncommitted proposals. The shards copy it at startup.
     pub fn tree(&self) -> &Tree {
-        &self.core.tree
+        self.core.tree()
     }
 
     /// The version of the active list of servers; `None` for a standalone server.
@@ -413,27 +408,27 @@ impl Replica {
     }
 
     pub fn last_committed(&self) -> Zxid {
-        self.core.zxids.committed
+        self.core.committed()
     }
 
     /// The tree holds everything up to here, durable or not.
     pub fn last_proposed(&self) -> Zxid {
-        self.core.zxids.proposed
+        self.core.proposed()
     }
 
     /// The last zxid that was handed to the journal.
     pub fn last_logged(&self) -> Zxid {
-        self.core.storage.journal.last_appended()
+        self.core.journal().last_appended()
     }
 
     /// Everything up to here is durable. After an empty or damaged start, [`Zxid::ZERO`].
     pub fn last_durable(&self) -> Zxid {
-        self.core.storage.journal.last_durable()
+        self.core.journal().last_durable()
     }
 
     /// Every live session with its timeout in milliseconds, by id.
     pub fn live_sessions(&self) -> Vec<(SessionId, i32)> {
-        let mut sessions: Vec<_> = self.core.sessions.table.iter().collect();
+        let mut sessions: Vec<_> = self.core.session_table().iter().collect();
         sessions.sort_unstable();
         sessions
     }

@@ -75,12 +75,12 @@ impl BootMedia for MemoryDisk {
 impl Replica {
     /// Whether everything that was appended is on disk.
     pub fn is_drained(&self) -> bool {
-        self.core.storage.journal.is_idle()
+        self.core.journal().is_idle()
     }
 
     /// Changes one bit of the znode's value in the replica's tree, as faulty RAM does.
     pub fn flip_bit(&mut self, path: &str) {
-        self.core.tree.flip_bit(path);
+        self.core.flip_bit(path);
     }
 
     /// Replaces the state in memory, and starts to write it to disk.
@@ -92,18 +92,18 @@ impl Replica {
 
     /// Call when a batch is durable. Completes a [`Replica::rebase`] that was waiting for its first batch.
     pub fn finish_rebase(&mut self, out: &mut Effects) {
-        self.core.storage.finish_replacement(out);
+        self.core.finish_replacement(out);
     }
 
     /// Whether the state from [`Replica::rebase`] is durable.
     pub fn rebase_is_durable(&self) -> bool {
-        self.core.storage.lineage.matches_disk() && !self.core.storage.is_damaged()
+        self.core.matches_disk() && !self.core.storage().is_damaged()
     }
 
     /// Cancels the rebase. Returns false if the rename of its snapshot has already started.
     pub fn abort_rebase(&mut self, out: &mut Effects) -> bool {
         self.core.disk().cancel_replacement(out);
-        matches!(self.core.storage.lineage, core::LineageState::Unwritten)
+        matches!(self.core.storage().lineage, core::LineageState::Unwritten)
     }
 
     /// Replaces the state in memory with `state`, which was read from the disk.

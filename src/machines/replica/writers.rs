@@ -12,10 +12,10 @@ impl Replica {
     /// Enables the notes. Call once, before any event. Otherwise this server records no notes, and sends none to
     /// learners.
     pub fn note_writers(&mut self, now: Now) {
-        self.core.writers.switch_on();
+        self.core.writers_mut().switch_on();
         // A standalone server has no election that would start the first chain, so start it here.
         if self.member.is_none() {
-            self.core.writers.begin(Source::Ordering, self.core.zxids.proposed, now.mono);
+            self.core.begin_writer_notes(Source::Ordering, now.mono);
         }
     }
 
@@ -23,17 +23,17 @@ impl Replica {
     /// and needs the current chain from its start.
     pub fn take_writer_notes(&mut self, is_lost: bool) -> Option<Unsaved> {
         let last = self.last_unreusable_zxid();
-        self.core.writers.take_unsaved(last, is_lost)
+        self.core.writers_mut().take_unsaved(last, is_lost)
     }
 
     /// The notes in memory, encoded as a file to read after all the files on disk.
     pub fn newest_writer_notes(&self) -> Vec<u8> {
-        self.core.writers.as_file(self.last_unreusable_zxid())
+        self.core.writers().as_file(self.last_unreusable_zxid())
     }
 
     /// The last zxid whose note may be saved or shown. After a crash, a standalone server reuses the zxids that were
     /// not durable, and a saved note would then name the wrong client. An ensemble never reuses a zxid.
     fn last_unreusable_zxid(&self) -> Zxid {
-        if self.member.is_some() { self.core.zxids.proposed } else { self.core.zxids.committed }
+        if self.member.is_some() { self.core.proposed() } else { self.core.committed() }
     }
 }

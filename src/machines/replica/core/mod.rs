@@ -6,6 +6,7 @@
 //! until it is durable on this server or, in an ensemble, on a quorum. If the disk fails, the server stops, and the
 //! next start rebuilds the tree from the durable data.
 
+mod access;
 mod admitted;
 mod audit;
 mod capacity;
@@ -20,6 +21,7 @@ mod order;
 mod reaper;
 mod refusals;
 mod removals;
+mod replication;
 mod restoring;
 mod sessions;
 mod slow;
@@ -74,28 +76,28 @@ pub(super) const TICK_MS: u64 = ringkeeper_zab::detector::timers::PING_MS;
 /// The state of the write path, used by one thread. In each turn, that thread handles the pending events, and then
 /// writes the resulting records as one journal batch.
 pub(super) struct Core {
-    pub settings: Settings,
+    settings: Settings,
     /// The tree with every proposal applied, durable or not.
-    pub tree: Tree,
+    tree: Tree,
     /// Set when a snapshot for a learner has shown that the znodes in `tree` no longer match its digest.
-    pub is_tree_damaged: Arc<AtomicBool>,
+    is_tree_damaged: Arc<AtomicBool>,
     /// This leader knows that its tree is wrong, so its transactions carry no digest.
-    pub withholds_digests: bool,
+    withholds_digests: bool,
     /// A member that may run Apache without support for TTL znodes. This leader creates none while there is one.
-    pub possible_apache: Option<ServerId>,
-    pub zxids: Zxids,
-    pub sessions: Sessions,
-    pub storage: Storage,
+    possible_apache: Option<ServerId>,
+    zxids: Zxids,
+    sessions: Sessions,
+    storage: Storage,
     /// The limit on the tree's memory.
-    pub capacity: Capacity,
+    capacity: Capacity,
     /// The progress of an online restore.
-    pub restore: Restore,
+    restore: Restore,
     /// Changes and answers that have not been sent to the shards yet, in zxid order.
-    pub release_queue: ReleaseQueue,
-    pub proposals: Proposals,
+    release_queue: ReleaseQueue,
+    proposals: Proposals,
     /// Records which client made each transaction.
-    pub writers: Recorder,
-    pub telemetry: Telemetry,
+    writers: Recorder,
+    telemetry: Telemetry,
     /// Finds the empty containers and expired TTL znodes.
     reaper: Reaper,
     /// Limits the work of recursive removals.
@@ -209,9 +211,23 @@ impl Core {
         self.settings.spares_history = settings.spares_history;
     }
 
+    /// Passes the settings that can change to the parts that use them.
+    pub(super) fn take_live_settings(&mut self) {
+        self.capacity.set_limit(&self.settings, self.settings.tree_limit);
+        self.storage.snapshots.space.keeps_files = !self.settings.purges_when_full;
+        self.storage.snapshots.waits_for_bytes = self.settings.snapshots_by_bytes;
+    }
+
+    /// The periodic work that every server does first, whatever its role.
+    pub(super) fn begin_tick(&mut self, now: Now) {
+        self.capacity.warn_of_tree_size(&self.tree, now);
+        // Start a new chain of writer notes if the current chain is too old or too large.
+        self.writers.renew_when_due(self.zxids.proposed, self.sessions.table.len(), now.mono);
+        self.advance_clock(now.mono);
+    }
+
     /// The periodic work of a standalone server.
     pub(super) fn on_tick(&mut self, now: Now, out: &mut Effects) {
-        self.sessions.clock.advance(now.mono);
         self.expire_sessions(self.sessions.clock.confirmed(), now, |_, _| {});
         if self.await_holders(now, |_, _| {}) {
             self.send_service_to_shards(out);
@@ -219,7 +235,7 @@ impl Core {
         if !self.restore.is_under_way() {
             self.delete_expired_containers_and_ttls(now);
         }
-        self.storage.run_regular_purge_when_due(self.zxids.committed, now, out);
+        self.purge_when_due(now, out);
         self.disk().manage_standalone_space(now, out);
         // A start treats a corrupt last batch as a torn, unacknowledged write, and drops it. So an idle server appends
         // an empty batch. Corruption of the last real batch is then reported as damage.

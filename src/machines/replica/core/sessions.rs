@@ -7,7 +7,7 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Entry};
 use ringkeeper_state::session::{Ended, Owner, SessionIds, SessionTable};
 use ringkeeper_state::tree::EphemeralWalk;
-use ringkeeper_wire::base::{AuthIds, ErrorCode, Instant, Now, Origin, SessionId, ShardId, Xid, Zxid};
+use ringkeeper_wire::base::{AuthIds, ErrorCode, Instant, Now, Origin, SessionId, ShardId, SplitMix64, Xid, Zxid};
 use ringkeeper_wire::codec::txn::Txn;
 use ringkeeper_wire::marks::mark;
 
@@ -43,7 +43,7 @@ impl Core {
         if session == SessionId::NONE {
             return self.open_session(origin, timeout_ms, now);
         }
-        if !self.sessions.table.touch(session, self.sessions.clock.now(), timeout_ms) {
+        if !self.touch_session(session, timeout_ms) {
             // The session has ended. The client is told that it has expired.
             return self.answer_after_commit(origin, AnswerKind::Refused);
         }
@@ -57,8 +57,7 @@ impl Core {
         if self.sessions.table.timeout_ms(session).is_some_and(|stored_ms| stored_ms < timeout_ms)
             && mark("a raised timeout is logged")
         {
-            self.save_session_for_undo(self.zxids.proposed.next(), session);
-            self.sessions.table.store_timeout(session, timeout_ms);
+            self.raise_timeout(self.zxids.proposed.next(), session, timeout_ms);
             self.sessions.last_raise = self.zxids.proposed.next();
             let (zxid, changes) = self.propose(session, MOVE_XID, &Admitted::create_session(timeout_ms), now);
             self.release_queue.push(Entry { zxid, changes, answer: None });
@@ -95,7 +94,7 @@ impl Core {
     }
 
     /// Saves the session's state before transaction `zxid` changes it, so that a truncation can restore it.
-    pub(crate) fn save_session_for_undo(&mut self, zxid: Zxid, session: SessionId) {
+    pub(super) fn save_session_for_undo(&mut self, zxid: Zxid, session: SessionId) {
         // Only a member of an ensemble keeps proposals, and only its log can be truncated.
         if self.proposals.are_replicated {
             self.sessions.uncommitted.push_back((zxid, session, self.sessions.table.timeout_ms(session)));
@@ -104,8 +103,7 @@ impl Core {
 
     fn open_session(&mut self, origin: Origin, timeout_ms: i32, now: Now) {
         let session = self.sessions.new_id();
-        self.save_session_for_undo(self.zxids.proposed.next(), session);
-        self.sessions.table.open(session, timeout_ms, self.sessions.clock.now());
+        self.add_session(session, timeout_ms);
         self.sessions.table.set_owner(session, Some(Owner::Conn(origin)));
         let (zxid, changes) = self.propose(session, Xid::default(), &Admitted::create_session(timeout_ms), now);
         let answer = Some(Answer { to: origin, kind: AnswerKind::Granted { session, timeout_ms } });
@@ -143,8 +141,7 @@ impl Core {
     /// `answer`.
     pub(crate) fn end_session(&mut self, session: SessionId, cxid: Xid, answer: AnswerKind, now: Now) {
         let txn = self.list_ephemerals(session).unwrap_or_else(Admitted::close_session);
-        self.save_session_for_undo(self.zxids.proposed.next(), session);
-        let owner = self.sessions.close(session);
+        let owner = self.remove_session(self.zxids.proposed.next(), session);
         let (zxid, changes) = self.propose(session, cxid, &txn, now);
         self.release_queue.push(Entry { zxid, changes, answer: owner.map(|to| Answer { to, kind: answer }) });
     }
@@ -203,6 +200,90 @@ impl Core {
             }
             on_expired(session, self.zxids.proposed);
         }
+    }
+}
+
+// Changes to the session table. Each saves what a truncation needs, and counts timeouts on the expiry clock.
+impl Core {
+    /// Call before an event restarts a timeout. After a stall of this server, the last tick is long ago.
+    #[inline]
+    pub(crate) fn advance_clock(&mut self, now: Instant) {
+        self.sessions.clock.advance(now);
+    }
+
+    /// Skips a random number of ids, because an earlier process may have issued ids that are not on this disk. With
+    /// `scatters`, the ids come from a random range.
+    pub(crate) fn begin_session_ids(&mut self, seed: u64, scatters: bool) {
+        self.sessions.ids.leave_gap(&mut SplitMix64(seed));
+        if scatters {
+            self.sessions.ids.scatter();
+        }
+    }
+
+    pub(crate) fn new_session_id(&mut self) -> SessionId {
+        self.sessions.new_id()
+    }
+
+    /// Keeps this server from issuing the id again. If the session `is_new`, and its id is in this server's range but
+    /// was not issued here, another server is using the same range.
+    pub(crate) fn note_session_id(&mut self, session: SessionId, is_new: bool) {
+        if is_new { self.sessions.ids.note_new(session) } else { self.sessions.ids.note(session) }
+    }
+
+    /// Adds the session that this server's next proposal creates.
+    pub(crate) fn add_session(&mut self, session: SessionId, timeout_ms: i32) {
+        self.save_session_for_undo(self.zxids.proposed.next(), session);
+        self.sessions.table.open(session, timeout_ms, self.sessions.clock.now());
+    }
+
+    /// Adds the session that the leader's proposal `zxid` creates.
+    pub(crate) fn add_leaders_session(&mut self, zxid: Zxid, session: SessionId, timeout_ms: i32, now: Now) {
+        self.save_session_for_undo(zxid, session);
+        self.sessions.table.open(session, timeout_ms, self.sessions.clock.at(now.mono));
+    }
+
+    /// Stores the timeout that the proposal `zxid` logs.
+    pub(crate) fn raise_timeout(&mut self, zxid: Zxid, session: SessionId, timeout_ms: i32) {
+        self.save_session_for_undo(zxid, session);
+        self.sessions.table.store_timeout(session, timeout_ms);
+    }
+
+    /// Forgets the session that the proposal `zxid` ends. Returns its connection, if that is on this server.
+    pub(crate) fn remove_session(&mut self, zxid: Zxid, session: SessionId) -> Option<Origin> {
+        self.save_session_for_undo(zxid, session);
+        self.sessions.close(session)
+    }
+
+    /// As [`SessionTable::touch`], now.
+    pub(crate) fn touch_session(&mut self, session: SessionId, timeout_ms: i32) -> bool {
+        self.sessions.table.touch(session, self.sessions.clock.now(), timeout_ms)
+    }
+
+    /// As [`SessionTable::renew`], now.
+    pub(crate) fn renew_session(&mut self, session: SessionId, timeout_ms: i32) -> bool {
+        self.sessions.table.renew(session, self.sessions.clock.now(), timeout_ms)
+    }
+
+    /// As [`SessionTable::vouch`], now.
+    #[inline]
+    pub(crate) fn vouch_session(&mut self, session: SessionId, timeout_ms: Option<i32>) {
+        self.sessions.table.vouch(session, self.sessions.clock.now(), timeout_ms);
+    }
+
+    pub(crate) fn set_owner(&mut self, session: SessionId, owner: Option<Owner>) {
+        self.sessions.table.set_owner(session, owner);
+    }
+
+    pub(crate) fn forget_eviction(&mut self, session: SessionId) {
+        self.sessions.evicted.remove(&session);
+    }
+
+    pub(crate) fn on_touches(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
+        self.sessions.on_touches(shard, sessions, through);
+    }
+
+    pub(crate) fn on_gone(&mut self, session: SessionId, origin: Origin) {
+        self.sessions.on_gone(session, origin);
     }
 }
 

@@ -3,15 +3,16 @@
 
 use ringkeeper_state::journal::{BatchId, Durable, Journal};
 use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::room::RoomOrder;
 use ringkeeper_state::tree::Tree;
-use ringkeeper_wire::base::Now;
+use ringkeeper_wire::base::{Epoch, Now, Zxid};
 
 use super::sessions::Sessions;
 use super::snapshots::Snapshots;
 use super::telemetry::Telemetry;
 use super::truncation::Rewinding;
-use super::{Core, LineageState, Unreadable, Zxids};
-use crate::replica::{Effects, Halt, Settings};
+use super::{Core, LineageState, Restore, Unreadable, Zxids};
+use crate::replica::{Effects, Halt, Reload, Settings};
 
 /// The files of a replica, and how they relate to its memory.
 pub(crate) struct Storage {
@@ -49,6 +50,90 @@ impl Core {
     pub(crate) fn disk(&mut self) -> DiskHandler<'_> {
         let Core { settings, zxids, sessions, tree, storage, telemetry, .. } = self;
         DiskHandler { settings, zxids, sessions, tree, storage, telemetry }
+    }
+
+    /// Tells how much of the journal the start has replayed.
+    pub(crate) fn on_replayed(&mut self, records: u64, bytes: u64, needs_snapshot: bool) {
+        self.storage.snapshots.on_replayed(records, bytes);
+        self.storage.snapshots.is_requested = needs_snapshot;
+    }
+
+    pub(crate) fn abandon_damaged_journal(&mut self) {
+        self.storage.journal.restart(Zxid::ZERO);
+    }
+
+    pub(crate) fn request_snapshot_if(&mut self, is_wanted: bool) {
+        self.storage.snapshots.is_requested |= is_wanted;
+    }
+
+    pub(crate) fn rename_snapshot_when_durable(&mut self, out: &mut Effects) {
+        self.storage.rename_snapshot_when_durable(out);
+    }
+
+    pub(crate) fn finish_replacement(&mut self, out: &mut Effects) -> Option<i64> {
+        self.storage.finish_replacement(out)
+    }
+
+    pub(crate) fn purge_when_due(&mut self, now: Now, out: &mut Effects) {
+        self.storage.run_regular_purge_when_due(self.zxids.committed, now, out);
+    }
+
+    pub(crate) fn seal_when_idle(&mut self, now: Now, out: &mut Effects) {
+        self.storage.seal_when_idle(now, out);
+    }
+
+    pub(crate) fn request_reload(&mut self, what: Reload, out: &mut Effects) {
+        self.storage.request_reload(what, &self.settings, out);
+    }
+
+    pub(crate) fn reload_if_disk_differs(&mut self, out: &mut Effects) {
+        self.storage.reload_if_disk_differs(&self.settings, out);
+    }
+
+    /// Keeps the state in memory, which still agrees with the disk.
+    pub(crate) fn cancel_reload(&mut self) {
+        self.storage.lineage = LineageState::Same;
+    }
+
+    /// The state in memory does not continue the files on disk.
+    pub(crate) fn on_state_unwritten(&mut self) {
+        self.storage.lineage = LineageState::Unwritten;
+    }
+
+    /// Starts to cut the journal back to the last proposal. Returns whether that is possible.
+    pub(crate) fn begin_rewind(&mut self, epoch: Epoch) -> bool {
+        self.storage.begin_rewind(self.zxids.proposed, epoch)
+    }
+
+    /// The journal starts no batch until [`Core::on_server_list_written`].
+    pub(crate) fn on_server_list_write(&mut self) {
+        self.storage.pending_server_list_writes += 1;
+    }
+
+    pub(crate) fn on_server_list_written(&mut self) {
+        self.storage.pending_server_list_writes -= 1;
+    }
+
+    /// No epoch file is being written. If no list of servers is either, none of these files lacks space any more.
+    pub(crate) fn on_epoch_files_written(&mut self) {
+        self.storage.snapshots.space.shortage.file &= self.storage.awaits_server_list_write();
+    }
+
+    #[inline]
+    pub(crate) fn take_measurement_request(&mut self) -> Option<RoomOrder> {
+        self.storage.snapshots.space.meter.take_request()
+    }
+
+    pub(crate) fn request_space_for_restore(&mut self, bytes: u64, now: Now) {
+        self.storage.request_space_for_restore(bytes, now);
+    }
+
+    pub(crate) fn backup_bytes_max(&self) -> [u64; 2] {
+        self.storage.backup_bytes_max(&self.sessions, &self.settings, &self.tree)
+    }
+
+    pub(crate) fn advance_restore(&mut self, stage: Restore) {
+        self.restore = stage;
     }
 }
 

@@ -56,7 +56,7 @@ impl Member {
     }
 
     fn run_queued_steps(&mut self, cx: &mut Context<'_>) {
-        while let Some(step) = cx.steps.pop(&cx.core.tree) {
+        while let Some(step) = cx.steps.pop(cx.core.tree()) {
             match step {
                 Step::Mesh(effect) => self.on_mesh_effect(effect, cx),
                 Step::Election(effect) => self.on_election_effect(effect, cx),
@@ -80,14 +80,14 @@ impl Member {
     /// Handles mail from a shard. Any resulting transaction is written later, in [`Member::on_turn_end`].
     pub(crate) fn on_mail(&mut self, mail: ToReplica, turn: &mut Turn<'_>) {
         // A session's timeout must count from now. After a stall of this server, the last tick is long ago.
-        turn.core.sessions.clock.advance(turn.now.mono);
+        turn.core.advance_clock(turn.now.mono);
         self.handle(turn, |member, cx| member.route_mail(mail, cx));
     }
 
     /// Handles an event on a connection to another member, or a completed write of an epoch file.
     pub(crate) fn on_peer(&mut self, event: PeerNews<'_>, turn: &mut Turn<'_>) {
         // As in `on_mail`: the timeouts of the sessions that a learner reports count from now.
-        turn.core.sessions.clock.advance(turn.now.mono);
+        turn.core.advance_clock(turn.now.mono);
         self.handle(turn, |member, cx| member.route_peer_event(event, cx));
         if let PeerNews::EpochWritten { .. } | PeerNews::ListsWritten = event {
             self.handle(turn, Member::seek_leader_when_disk_idle);
@@ -110,10 +110,10 @@ impl Member {
         self.handle(turn, Member::seek_leader_when_disk_idle);
         self.handle(turn, |member, cx| {
             member.end_epoch_when_done(cx);
-            cx.core.storage.rename_snapshot_when_durable(cx.out);
+            cx.core.rename_snapshot_when_durable(cx.out);
             // When a snapshot replaces this member's data, as after SNAP, a new journal starts too. The replacement is
             // complete once that journal's first batch is on disk.
-            if let Some(epoch) = cx.core.storage.finish_replacement(cx.out) {
+            if let Some(epoch) = cx.core.finish_replacement(cx.out) {
                 member.on_replacement_durable(Epoch(epoch), cx);
             }
         });
@@ -121,8 +121,14 @@ impl Member {
     }
 
     /// Runs the periodic work, and ends the turn.
+    ///
+    /// Each `handle` runs the steps that it has queued, so the next phase sees their outcome. This order matters:
+    ///
+    /// - Stalls, a wrong tree and the role's timers can end the role. They come before the role's duties, so that a
+    ///   leader that must go renews no lease and expires no session.
+    /// - They also come before the search for a leader, which then starts in the same tick.
+    /// - Expiry orders transactions, so it comes before the end of the turn, which sends and writes them.
     pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_>) {
-        turn.core.sessions.clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.ensemble.voting.tick_election_links(cx));
         self.handle(turn, Member::tick_election);
         self.handle(turn, Member::check_disk_stalls);
@@ -163,20 +169,20 @@ impl Member {
         self.handle(turn, |member, cx| {
             member.diagnostics.tick(&member.role, &member.ensemble, &member.stalls, cx.now);
             member.expire_sessions(cx);
-            if member.role.orders_writes() && !cx.core.restore.is_under_way() {
+            if member.role.orders_writes() && !cx.core.is_restoring() {
                 cx.core.delete_expired_containers_and_ttls(cx.now);
             }
             let is_journal_needed = member.role.learners().is_some_and(|learners| learners.need_journal())
                 || member.learner_sync.reads_journal();
             // Purge only under a leader, when the commit point is known, and not while a learner needs the journal.
             if !is_journal_needed && member.role.is_in_epoch() {
-                cx.core.storage.run_regular_purge_when_due(cx.core.zxids.committed, cx.now, cx.out);
+                cx.core.purge_when_due(cx.now, cx.out);
             }
             member.manage_space(cx);
         });
         // When writes pause, append a marker. It proves that the batch before it was fully written. If that batch is
         // unreadable at the next start, it was damaged later, and not just cut off by a crash.
-        turn.core.storage.seal_when_idle(turn.now, turn.out);
+        turn.core.seal_when_idle(turn.now, turn.out);
         self.on_turn_end(turn);
     }
 
@@ -280,8 +286,7 @@ impl Member {
             }
         });
         if let Role::Leading(leader) = &self.role {
-            let Core { telemetry, zxids, .. } = &mut *turn.core;
-            telemetry.ack_timer.on_turn_end(leader, zxids.proposed, turn.now.mono, &mut telemetry.metrics);
+            turn.core.time_acks(leader, turn.now);
         }
         // Take no snapshot after a digest mismatch, or during an unfinished synchronization.
         let is_tree_unverified = self.data.is_log_ahead_of_epoch(&self.ensemble.settings, turn.core)
@@ -302,7 +307,7 @@ impl Member {
     /// Checks the invariants that hold at the end of every turn. See also [`Core::check`].
     fn check(&self, core: &Core) {
         core.check();
-        assert!(core.proposals.unsent.is_empty(), "something was ordered and not sent");
+        assert!(!core.has_unsent_proposals(), "something was ordered and not sent");
         let serves_without_leader = self.clients.service() == Service::Everybody
             && !self.role.is_in_epoch()
             && self.clients.grace_period.is_none();
@@ -346,7 +351,7 @@ impl Member {
             }
             PeerNews::ListsWritten => {
                 // Answers to pings and to NEWLEADER have waited until the lists of servers are on disk.
-                cx.core.storage.pending_server_list_writes -= 1;
+                cx.core.on_server_list_written();
                 self.stalls.on_file_written();
                 if let Role::Following(following) = &mut self.role {
                     following.answer_pings(&self.ensemble.settings, cx);

@@ -133,10 +133,10 @@ impl KnownCommits {
         self.last_change_on_disk.unwrap_or_else(|| {
             // The oldest snapshot may be a restore, which changes znodes without leaving its zxid in them. But a
             // restore is the last zxid of its epoch.
-            let (oldest, last) = (core.storage.snapshots.oldest().unwrap_or_default(), core.zxids.proposed);
+            let (oldest, last) = (core.snapshots().oldest().unwrap_or_default(), core.proposed());
             let restore =
                 if oldest < last && oldest.epoch() == last.epoch() { Epoch::of(last).begin() } else { oldest };
-            let in_tree = core.tree.last_change();
+            let in_tree = core.tree().last_change();
             if restore > in_tree && mark("a restore is a change") { restore } else { in_tree }
         })
     }
@@ -144,7 +144,7 @@ impl KnownCommits {
     /// The zxid up to which a snapshot is compared with this member's tree. Dropping later proposals is normal, and no
     /// reason to keep the old files.
     pub(crate) fn compared_through(&self, core: &Core) -> Zxid {
-        if self.is_tracked { self.through.min(core.zxids.proposed) } else { core.zxids.proposed }
+        if self.is_tracked { self.through.min(core.proposed()) } else { core.proposed() }
     }
 
     /// Two leaders of one epoch begin at different times.
@@ -161,8 +161,8 @@ impl KnownCommits {
     /// The ends as the leader of `epoch` knows them.
     fn ends_before(&self, epoch: Epoch, cx: &Context<'_>) -> EpochEnds {
         // `proposed` may already be the start of this epoch.
-        let proposed = Some(cx.core.zxids.proposed).filter(|it| *it != epoch.begin()).unwrap_or_default();
-        self.epoch_ends.with(proposed.max(cx.core.storage.journal.last_appended()), epoch, self.tag)
+        let proposed = Some(cx.core.proposed()).filter(|it| *it != epoch.begin()).unwrap_or_default();
+        self.epoch_ends.with(proposed.max(cx.core.journal().last_appended()), epoch, self.tag)
     }
 
     /// The ends for the text of DIFF, TRUNC and NEWLEADER.
@@ -217,14 +217,14 @@ impl Member {
     pub(super) fn note_commits(&mut self, core: &Core) {
         let committed = match &self.role {
             // During a restore, the core counts the backup as committed before any other member has it.
-            Role::Leading(leader) if leader.is_established() && !core.restore.is_under_way() => core.zxids.committed,
+            Role::Leading(leader) if leader.is_established() && !core.is_restoring() => core.committed(),
             // An early commit does not count. Its leader may still send a TRUNC below it, and then repeat the proposal.
             Role::Following(following) if following.is_up_to_date() => following.committed_by_leader(),
             _ => return,
         };
         // `committed` may be the start of an epoch. The end of the log is then the last transaction before it.
         let has_journal = self.ensemble.settings.writes_journal();
-        let last = if has_journal { core.storage.journal.last_appended() } else { core.zxids.proposed };
+        let last = if has_journal { core.journal().last_appended() } else { core.proposed() };
         let commits = &mut self.ensemble.commits;
         commits.is_tracked = true;
         // While the epoch's first proposals wait for their commit, that transaction must stay the known one.
@@ -336,7 +336,7 @@ impl FollowHandler<'_> {
         let commits = &mut self.ensemble.commits;
         commits.snapshot_has_last_change = commits.yields()
             && commits.last_change_on_disk.is_none()
-            && loaded.tree.shows_write_of(&cx.core.tree, last_change);
+            && loaded.tree.shows_write_of(cx.core.tree(), last_change);
         commits.on_snapshot(last_change);
         Ok(is_contradicted)
     }
@@ -350,18 +350,18 @@ impl FollowHandler<'_> {
     ) -> Result<bool, RoleExit> {
         let (core, commits, voting) = (&*cx.core, &self.ensemble.commits, &self.ensemble.voting);
         let through = commits.compared_through(core);
-        let has_later_changes = through < core.zxids.proposed.min(last_change);
-        let Some(differing) = loaded.tree.contradicts(&core.tree, through, has_later_changes) else {
+        let has_later_changes = through < core.proposed().min(last_change);
+        let Some(differing) = loaded.tree.contradicts(core.tree(), through, has_later_changes) else {
             return Ok(false);
         };
         // A restore and `recover` begin a new epoch, end all sessions, and leave no journal from which a DIFF could
         // have led to a digest mismatch.
         let is_accident = self.following.epoch() <= current
-            || loaded.sessions.iter().any(|(session, _)| core.sessions.table.contains(*session))
+            || loaded.sessions.iter().any(|(session, _)| core.has_session(*session))
             || voting.digest_mismatch_with(voting.leader()).is_some();
         // A tree that came as a snapshot or by an import may have been wrong from the start, and the majority repairs
         // it. Only the writes that this member has logged since are beyond doubt.
-        let has_logged_it = core.storage.snapshots.oldest().is_none_or(|oldest| oldest < *differing.end())
+        let has_logged_it = core.snapshots().oldest().is_none_or(|oldest| oldest < *differing.end())
             && self.ensemble.trust.level != Trust::Differing;
         let lacks_commits = commits.is_tracked && (loaded.zxid < commits.through || is_accident && has_logged_it);
         if !(lacks_commits || commits.yields())
@@ -373,7 +373,7 @@ impl FollowHandler<'_> {
         // The leader may only have given the zxids after the last change to other transactions. Their epoch has then
         // had two leaders, so none of its zxids means the same to both.
         let epoch_start = Epoch::of(*differing.start()).begin();
-        match last_change <= epoch_start && loaded.tree.contradicts(&core.tree, last_change, false).is_none() {
+        match last_change <= epoch_start && loaded.tree.contradicts(core.tree(), last_change, false).is_none() {
             true => self.yield_or_refuse(epoch_start, cx).map(|()| false),
             false => Err(self.refuse_leader(Zxid(differing.start().0 - 1).max(Zxid::ZERO), cx)),
         }

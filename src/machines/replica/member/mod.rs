@@ -55,8 +55,7 @@ mod writers;
 mod wrong_trees;
 
 use bytes::Bytes;
-use ringkeeper_state::session::Ended;
-use ringkeeper_wire::base::{Now, SplitMix64, Zxid};
+use ringkeeper_wire::base::{Now, Zxid};
 use ringkeeper_wire::codec::identity::{EnsembleId, Identity};
 use ringkeeper_zab::detector::FalseAlarms;
 
@@ -130,30 +129,24 @@ impl Member {
         let mut member = Box::new(Member {
             role: Role::AwaitingDisk,
             data: DataState::at_start(&epochs, snapshot_count, prepared, &settings, core),
-            clients: Clients::new(&settings, core.settings.shard_count, now.mono),
-            learner_sync: LearnerSync::new(core.zxids.proposed, recent, settings.catch_up.commit_log_count),
-            ensemble: Ensemble::new(settings, &core.settings, commits, seed, now.mono),
+            clients: Clients::new(&settings, core.settings().shard_count, now.mono),
+            learner_sync: LearnerSync::new(core.proposed(), recent, settings.catch_up.commit_log_count),
+            ensemble: Ensemble::new(settings, core.settings(), commits, seed, now.mono),
             shared_secret: None,
             steps: IdleSteps::default(),
             links: Links::default(),
             port_checks: PortChecks::default(),
-            false_alarms: FalseAlarms::new(core.settings.leader_timeout_ms),
+            false_alarms: FalseAlarms::new(core.settings().leader_timeout_ms),
             epoch_change: EpochChange::default(),
             priority: Priority::default(),
             stalls: DiskStalls::default(),
             diagnostics: Diagnostics::new(now.mono),
         });
         turn.out.peer.extend(epochs.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
-        member.priority.configured = core.settings.leader_priority;
+        member.priority.configured = core.settings().leader_priority;
         let ensemble = &mut member.ensemble;
         begin_session_ids(ensemble, core, now);
-        core.proposals.are_replicated = true; // Unlike a standalone server, a member sends what it orders to others.
-        // A later TRUNC can roll the tree back to this point.
-        core.tree.checkpoint(core.zxids.proposed);
-        if ensemble.settings.local_sessions {
-            // Remember ended sessions, so that a leader does not mistake them for a learner's local sessions.
-            core.sessions.ended = Some(Ended::default());
-        }
+        core.begin_replication(ensemble.settings.local_sessions);
         // The data may have another ensemble's list of servers, which is ignored.
         ensemble.membership.detect_foreign_list(&ensemble.settings, core);
         ensemble.load_pending_view(core, now, turn.out);
@@ -178,13 +171,9 @@ impl Member {
 /// Chooses where the session ids of this process come from; see `session/ids.rs`.
 fn begin_session_ids(ensemble: &Ensemble, core: &mut Core, now: Now) {
     let seed = ensemble.connector.peek_random() ^ now.wall.0 as u64 ^ now.mono.0;
-    // Skip a random number of ids, because an earlier process may have issued ids that are not on this disk.
-    core.sessions.ids.leave_gap(&mut SplitMix64(seed));
     // The top byte of a session id is the server id, which normally keeps the servers' ids apart. That fails for
     // observers, which may share a server id, and for server ids that do not fit in a byte. Such servers take their
     // session ids from a random range instead.
-    let server_id_exceeds_byte = ensemble.settings.me.0 != i64::from(core.settings.server_id);
-    if ensemble.settings.observer || server_id_exceeds_byte {
-        core.sessions.ids.scatter();
-    }
+    let server_id_exceeds_byte = ensemble.settings.me.0 != i64::from(core.settings().server_id);
+    core.begin_session_ids(seed, ensemble.settings.observer || server_id_exceeds_byte);
 }

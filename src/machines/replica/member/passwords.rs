@@ -186,7 +186,7 @@ impl Member {
             let listed = self.ensemble.settings.view.members.keys().copied();
             obstacles.extend(listed.filter(is_absent).map(|id| (id, Stance::Absent)));
             let worst = obstacles.iter().map(|it| it.1).max().unwrap_or(Stance::Ready);
-            let (epoch, sessions) = (Epoch::of(cx.core.zxids.proposed), &cx.core.sessions);
+            let (epoch, sessions) = (Epoch::of(cx.core.proposed()), cx.core.sessions());
             if secret.is_in_force() {
                 if worst > Stance::Absent && mark("the secret is suspended for a member that cannot use it") {
                     decide(&mut secret, None, epoch); // Rule W3.
@@ -219,7 +219,7 @@ impl Member {
                 _ => {}
             }
             let recalls = shared.secret.is_in_force() && !secret.is_in_force() && shared.expects_rollback();
-            for shard in 0..cx.core.settings.shard_count {
+            for shard in 0..cx.core.settings().shard_count {
                 let passwords = Box::new(Passwords::of_member(&secret));
                 cx.out.mail.push((ShardId(shard), ToShard::Passwords { passwords, recalls }));
             }

@@ -55,8 +55,7 @@ impl Ensemble {
             leader.learners().are_mixed() || self.settings.view.members.keys().any(|id| self.has_voted_as_apache(*id));
         let own_bytes_max = self.settings.field_bytes_max.min(limits::RECORD_BYTES_MAX);
         let bytes_max = if has_apache { own_bytes_max.min(apache.record_bytes) } else { own_bytes_max };
-        let is_lowered = bytes_max < core.settings.record_bytes_max;
-        core.settings.record_bytes_max = bytes_max;
+        let is_lowered = core.limit_record_length(bytes_max);
         if is_lowered {
             tracing::warn!(
                 code = "RK4006",

@@ -64,9 +64,9 @@ impl Member {
         let as_learner = if let Role::Following(following) = &self.role { Some(following) } else { None };
         let lists_sessions = as_leader.is_none() && kind == SurveyKind::Dump;
         let is_follower = as_learner.is_some() && !self.ensemble.settings.observer;
-        let on_disk = core.storage.journal.last_durable();
+        let on_disk = core.journal().last_durable();
         // `committed` may be the beginning of an epoch, which is not a transaction.
-        let last_committed_txn = core.zxids.committed.min(core.zxids.proposed);
+        let last_committed_txn = core.committed().min(core.proposed());
         let disk_lags = is_follower && on_disk < last_committed_txn;
         // A voter that is reachable, but has reported that it has no data to vote with.
         let lacks_data = |id: &ServerId| {
@@ -100,19 +100,19 @@ impl Member {
                 Vec::new()
             },
             observes: self.ensemble.settings.observer,
-            sessions: if lists_sessions { core.sessions.table.iter().collect() } else { Vec::new() },
+            sessions: if lists_sessions { core.session_table().iter().collect() } else { Vec::new() },
             pending_proposals: match as_leader {
                 Some(leader) => leader.outstanding_count() as u64,
                 None => self.clients.requests.outstanding_count() as u64,
             },
-            leading: as_leader.map(|leader| leading(leader, core.telemetry.proposal_sizes, now)),
+            leading: as_leader.map(|leader| leading(leader, core.telemetry().proposal_sizes, now)),
             disk_lags_at: disk_lags.then_some(on_disk),
             missing_writes: self.ensemble.commits.missing(),
             trouble: if self.ensemble.commits.missing().is_some() {
                 Some(WRITES_MISSING)
-            } else if core.storage.snapshots.space.wait() >= SpaceWait::Full {
+            } else if core.space_wait() >= SpaceWait::Full {
                 Some(DISK_FULL)
-            } else if core.storage.snapshots.space.wait() == SpaceWait::AtReserve {
+            } else if core.space_wait() == SpaceWait::AtReserve {
                 Some("the server's disk is nearly full, and writes wait for a purge")
             } else if self.stalls.is_stalled() {
                 Some("the server's disk does not answer")

@@ -36,7 +36,7 @@ impl Member {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some(learners) = self.role.learners() else { return true };
-        let is_refused = self.ensemble.would_pass_ttl_znodes_to_apache(learners, (link, server), last, &cx.core.tree);
+        let is_refused = self.ensemble.would_pass_ttl_znodes_to_apache(learners, (link, server), last, cx.core.tree());
         if is_refused {
             cx.steps.master(|out| learners.drop_link(link, WOULD_DELETE_TTL_ZNODES, out));
         }
@@ -54,8 +54,8 @@ impl Ensemble {
     /// Decides whether TTL znodes may be created. Call before a learner gets data, and before the first write.
     pub(crate) fn review_ttl_creates(&self, leader: &Leader, secret: Option<&SharedSecret>, core: &mut Core) {
         let doubtful =
-            if self.tuning.apache_keeps_ttl_znodes { None } else { self.possible_apache(leader, secret, &core.tree) };
-        core.possible_apache = doubtful.filter(|_| mark("no TTL znode is created beside Apache"));
+            if self.tuning.apache_keeps_ttl_znodes { None } else { self.possible_apache(leader, secret, core.tree()) };
+        core.set_possible_apache(doubtful.filter(|_| mark("no TTL znode is created beside Apache")));
     }
 
     /// Whether the stored state suggests that a member ran ringkeeper when it was last seen, also by another process.

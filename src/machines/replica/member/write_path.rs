@@ -48,17 +48,17 @@ use super::leader::sessions::end_as_leader;
 use super::learner::digests::DigestCheck;
 use super::role::{Master, Role, RoleExit};
 use super::writers;
-use crate::replica::core::{Admitted, Core, EvictedFor, LineageState, MOVE_XID};
+use crate::replica::core::{Admitted, Core, EvictedFor, MOVE_XID};
 use crate::replica::end_session::asked_by_operator;
 
 impl Member {
     /// (1) A request of a client of this server.
     pub(super) fn on_submit(&mut self, submit: Submit, cx: &mut Context<'_>) {
-        if cx.core.storage.failed || self.clients.service() == Service::Nobody {
+        if cx.core.has_disk_failed() || self.clients.service() == Service::Nobody {
             return; // The connection is being closed; the client will see a connection loss.
         }
         let session = submit.session;
-        cx.core.telemetry.on_request();
+        cx.core.telemetry_mut().on_request();
         // If this session has a `reconfig` that waits for new voters, that request must be ordered first.
         self.order_parked_reconfig_of(session, cx);
         let client = self.clients.connection_of(session, cx.core);
@@ -100,7 +100,7 @@ impl FollowHandler<'_> {
         }
         if self.ensemble.tuning.exceeds_apache_limit(body) && self.ensemble.forwards_to_apache(&self.following.learner)
         {
-            if let Some(left_out) = cx.core.telemetry.log_throttle.allow(cx.now.mono) {
+            if let Some(left_out) = cx.core.may_log(cx.now.mono) {
                 tracing::warn!(
                     code = "RK4006", %session, bytes = body.len(), left_out,
                     "closing a client's connection: its request is too long for the Apache leader, which ignores \
@@ -131,7 +131,7 @@ impl LeadHandler<'_> {
             return core.refuse(&submit, ErrorCode::Unimplemented, now);
         };
         let submit = remote_submit(session, cxid, op, body, ids);
-        let is_alive = core.sessions.table.is_open(session);
+        let is_alive = core.session_table().is_open(session);
         if op == OpCode::Error {
             // An observer master has found that the client has left its observer (`FollowHandler::relay`). It may not
             // know yet that the session has ended.
@@ -141,16 +141,16 @@ impl LeadHandler<'_> {
         if op == OpCode::CreateSession && self.clients.is_id_taken(session, core) {
             // Two members have issued the same session id. It cannot be a retry, because a learner only resubmits
             // requests that were never ordered. `SessionMoved` makes the learner disconnect the client.
-            if let Some(left_out) = core.telemetry.log_throttle.allow(now.mono) {
+            if let Some(left_out) = core.may_log(now.mono) {
                 tracing::warn!(code = "RK3206", %session, left_out, "refused a duplicate session id from a member");
             }
             return core.refuse(&submit, ErrorCode::SessionMoved, now);
         }
         // The request restarts the session's timeout. Apache waits for the learner's next ping, which may be too late.
         // For an evicted session only the reports count, which `on_learner_touches` filters.
-        if operators_wish.is_none() && !core.sessions.is_evicted(session) {
+        if operators_wish.is_none() && !core.is_evicted(session) {
             let reported_timeout_ms = None;
-            core.sessions.table.vouch(session, core.sessions.clock.now(), reported_timeout_ms);
+            core.vouch_session(session, reported_timeout_ms);
         }
         match op {
             OpCode::Sync => {
@@ -183,11 +183,11 @@ impl LeadHandler<'_> {
         link: LinkId,
         core: &mut Core,
     ) -> Result<(), ErrorCode> {
-        match core.sessions.table.owner(session) {
+        match core.session_table().owner(session) {
             None if self.clients.may_be_local_elsewhere(session, core) => Ok(()),
             _ if !is_alive => Err(ErrorCode::SessionExpired),
             None => {
-                core.sessions.table.set_owner(session, Some(Owner::Learner(link)));
+                core.set_owner(session, Some(Owner::Learner(link)));
                 Ok(())
             }
             Some(owner) if owner == Owner::Learner(link) => Ok(()),
@@ -202,24 +202,24 @@ impl LeadHandler<'_> {
     fn close_learners_session(&mut self, link: LinkId, close: &Submit, cx: &mut Context<'_>) {
         let session = close.session;
         let is_connected_elsewhere =
-            cx.core.sessions.table.owner(session).is_some_and(|owner| owner != Owner::Learner(link));
+            cx.core.session_table().owner(session).is_some_and(|owner| owner != Owner::Learner(link));
         let is_from_a_server = close.xid == Xid::default();
         cx.core.end_session_for(session, close.xid, &close.ids, cx.now);
         if is_from_a_server && is_connected_elsewhere {
             // Rule L7: leases list the expiring sessions, so that the client's member stops serving this session.
-            self.leader.note_expiry_of(session, cx.core.zxids.proposed);
+            self.leader.note_expiry_of(session, cx.core.proposed());
         }
     }
 
     /// (4) A request of this leader's own client. It is remembered, in case the leader is deposed before the answer.
     #[inline]
     fn order_own(&mut self, submit: Submit, cx: &mut Context<'_>) {
-        let queue_position = cx.core.release_queue.next_position();
+        let queue_position = cx.core.release_queue().next_position();
         let is_sync = self.order(&submit, cx);
-        let is_answer_queued = cx.core.release_queue.next_position() > queue_position; // Not for a waiting `reconfig`.
+        let is_answer_queued = cx.core.release_queue().next_position() > queue_position; // Not for a waiting `reconfig`.
         if is_answer_queued {
             let request = if is_sync { Request::Sync(submit) } else { Request::Write(submit, None) };
-            self.clients.requests.push(request, State::Ordered(cx.core.zxids.proposed, queue_position));
+            self.clients.requests.push(request, State::Ordered(cx.core.proposed(), queue_position));
         }
     }
 
@@ -254,15 +254,11 @@ impl Master<'_> {
         // The author of each transaction must arrive before its proposal.
         writers::send_authors(self.learners(), cx);
         let Master::Leader(leader) = self else { return };
-        let Core { proposals, telemetry, .. } = &mut *cx.core;
-        if proposals.unsent.is_empty() {
+        if !cx.core.has_unsent_proposals() {
             return;
         }
-        telemetry.metrics.count_by(Counter::ProposalCount, proposals.unsent.len() as u64);
-        for (_, record) in &proposals.unsent {
-            telemetry.proposal_sizes.add(record.len());
-        }
-        cx.steps.leader(|out| leader.propose(proposals.unsent.drain(..), out));
+        cx.core.count_unsent_proposals();
+        cx.steps.leader(|out| leader.propose(cx.core.take_unsent_proposals(), out));
         leader.time_last_proposal(cx.now.mono);
     }
 }
@@ -313,19 +309,15 @@ impl FollowHandler<'_> {
         }
         // Record the digest for monitoring, unless a fuzzy snapshot may have put later changes into the tree.
         if !self.following.digests.is_fuzzy() {
-            cx.core.telemetry.note_digest(zxid, cx.core.tree.digest());
+            cx.core.note_digest(zxid);
         }
 
         let upgraded = self.apply_beside_tree(header, txn, &mut answer, cx);
-        cx.core.release_queue.push(Entry { zxid, changes, answer });
+        cx.core.release_queue_mut().push(Entry { zxid, changes, answer });
 
         drop(decoded); // It borrows `record`, which is logged now.
         let record = without_digest.map_or(record, Bytes::from);
-        cx.core.zxids.proposed = zxid;
-        cx.core.tree.checkpoint(zxid);
-        if self.ensemble.settings.writes_journal() && !matches!(cx.core.storage.lineage, LineageState::Unwritten) {
-            cx.core.log_record(zxid, &record, cx.now);
-        }
+        cx.core.accept_proposal(zxid, &record, self.ensemble.settings.writes_journal(), cx.now);
         self.learner_sync.on_logged(zxid, record);
         Ok(upgraded)
     }
@@ -343,11 +335,8 @@ impl FollowHandler<'_> {
         let (zxid, mut upgraded) = (header.zxid, None);
         match *txn {
             // Rule T1: a reconnection has raised the session's timeout.
-            Txn::CreateSession { timeout_ms }
-                if header.cxid == MOVE_XID && cx.core.sessions.table.contains(header.session) =>
-            {
-                cx.core.save_session_for_undo(zxid, header.session);
-                cx.core.sessions.table.store_timeout(header.session, timeout_ms);
+            Txn::CreateSession { timeout_ms } if header.cxid == MOVE_XID && cx.core.has_session(header.session) => {
+                cx.core.raise_timeout(zxid, header.session, timeout_ms);
             }
             Txn::CreateSession { timeout_ms } => {
                 self.on_session_opened(header, timeout_ms, answer.as_ref(), cx);
@@ -377,7 +366,7 @@ impl FollowHandler<'_> {
 
 /// (7) Acknowledges the durable proposals, unless the data on disk is about to be replaced.
 pub(super) fn on_durable(role: &mut Role, tuning: &Tuning, cx: &mut Context<'_>) {
-    if let Some(durable) = cx.core.storage.durable() {
+    if let Some(durable) = cx.core.durable() {
         match role {
             Role::Leading(leader) => cx.steps.leader(|out| {
                 leader.on_own_durable(&durable, out);
@@ -403,8 +392,8 @@ pub(super) fn count_acks(leader: &mut Leader, clients: &mut Clients, cx: &mut Co
 
 /// (8) A quorum has everything up to `zxid` on disk: it is committed.
 pub(super) fn commit_on_leader(zxid: Zxid, record: Bytes, learner_sync: &mut LearnerSync, core: &mut Core) {
-    core.telemetry.metrics.count(Counter::CommitCount);
-    core.zxids.committed = zxid;
+    core.count(Counter::CommitCount);
+    core.commit(zxid);
     learner_sync.push_committed(zxid, record);
 }
 
@@ -414,7 +403,7 @@ impl FollowHandler<'_> {
     pub(super) fn on_commit_packets(&mut self, first: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         let mut next = Some(first);
         while let Some(zxid) = next {
-            cx.core.telemetry.metrics.count(Counter::LearnerCommitReceivedCount);
+            cx.core.count(Counter::LearnerCommitReceivedCount);
             self.on_commit(zxid, cx)?;
             self.following.on_committed_by_leader(zxid);
             next = cx.steps.pop_learners_commit();
@@ -436,7 +425,7 @@ impl FollowHandler<'_> {
         let Some(record) = self.learner_sync.take_uncommitted(zxid) else {
             return Err(RoleExit::dropping_clients("the leader commits out of order"));
         };
-        cx.core.zxids.committed = zxid;
+        cx.core.commit(zxid);
         self.following.inform_observers(zxid, &record, designated, cx);
         self.learner_sync.push_committed(zxid, record);
         if self.ensemble.settings.reconfig.is_some() {
@@ -450,15 +439,13 @@ impl FollowHandler<'_> {
 fn open_learners_session(link: LinkId, creation: &Submit, cx: &mut Context<'_>) {
     let core = &mut *cx.core;
     let session = creation.session;
-    let default_min_timeout_ms = core.settings.tick_ms as i32 * 2;
+    let default_min_timeout_ms = core.settings().tick_ms as i32 * 2;
     let timeout_ms = Reader::new(&creation.body).i32().unwrap_or(default_min_timeout_ms);
-    // Keep this server from issuing the same id, and save the undo state in case of a truncation.
-    core.sessions.ids.note_new(session);
-    core.save_session_for_undo(core.zxids.proposed.next(), session);
-    core.sessions.table.open(session, timeout_ms, core.sessions.clock.now());
-    core.sessions.table.set_owner(session, Some(Owner::Learner(link)));
+    core.note_session_id(session, true);
+    core.add_session(session, timeout_ms);
+    core.set_owner(session, Some(Owner::Learner(link)));
     let (zxid, changes) = core.propose(session, creation.xid, &Admitted::create_session(timeout_ms), cx.now);
-    core.release_queue.push(Entry { zxid, changes, answer: None });
+    core.release_queue_mut().push(Entry { zxid, changes, answer: None });
 }
 
 /// A request that no connection of this server waits for.

@@ -14,7 +14,7 @@ use super::learner::following::Following;
 /// have no notes.
 pub(super) fn subscribe_to_authors(learner: &mut Learner, cx: &mut Context<'_>) {
     // `OwnClients` means that no notes have arrived from the leader yet.
-    if cx.core.writers.source() == Source::OwnClients && learner.terms().is_some() {
+    if cx.core.writers().source() == Source::OwnClients && learner.terms().is_some() {
         cx.steps.learner(|out| learner.ask_for_writer_notes(out));
     }
 }
@@ -23,7 +23,7 @@ pub(super) fn subscribe_to_authors(learner: &mut Learner, cx: &mut Context<'_>) 
 #[inline]
 pub(super) fn receive_authors(following: &mut Following, cx: &mut Context<'_>) {
     let Some(records) = following.learner.take_writer_notes() else { return };
-    cx.core.writers.on_told(&records, cx.core.zxids.proposed);
+    cx.core.on_writer_notes(&records);
     if let Some(master) = following.master() {
         send_authors(master.learners_mut(), cx);
     }
@@ -33,7 +33,7 @@ pub(super) fn receive_authors(following: &mut Following, cx: &mut Context<'_>) {
 /// any note for that proposal.
 #[inline]
 pub(super) fn send_authors(learners: &mut Learners, cx: &mut Context<'_>) {
-    if let Some(records) = cx.core.writers.take_unsent() {
+    if let Some(records) = cx.core.writers_mut().take_unsent() {
         cx.steps.master(|out| learners.send_writer_notes(&records, out));
     }
 }
@@ -42,7 +42,7 @@ pub(super) fn send_authors(learners: &mut Learners, cx: &mut Context<'_>) {
 pub(super) fn send_authors_to_new_subscribers(learners: &mut Learners, cx: &mut Context<'_>) {
     if learners.are_writer_notes_asked() {
         send_authors(learners, cx);
-        let so_far = cx.core.writers.share(cx.core.zxids.proposed);
+        let so_far = cx.core.share_writer_notes();
         cx.steps.master(|out| learners.begin_writer_notes(&so_far, out));
     }
 }

@@ -86,8 +86,9 @@ impl TreeTrust {
 
     /// For NEWLEADER's text. Call when the learner has been sent everything that the tree contains.
     pub(crate) fn tree_for_learner(&self, leader: &Leader, core: &Core) -> Option<LeadersTree> {
-        let tree = LeadersTree { digest: core.tree.digest(), trust: self.level, proposals: leader.outstanding_count() };
-        core.settings.digest.then_some(tree)
+        let tree =
+            LeadersTree { digest: core.tree().digest(), trust: self.level, proposals: leader.outstanding_count() };
+        core.settings().digest.then_some(tree)
     }
 
     /// A voter whose tree differs from this leader's, and has more trust.
@@ -112,7 +113,7 @@ impl Ensemble {
 impl FollowHandler<'_> {
     /// Compares the two trees at NEWLEADER, before this member acknowledges or serves anything.
     pub(super) fn compare_trees(&mut self, text: &SyncText, cx: &mut Context<'_>) -> Result<(), RoleExit> {
-        let (ensemble, own) = (&mut *self.ensemble, cx.core.tree.digest());
+        let (ensemble, own) = (&mut *self.ensemble, cx.core.tree().digest());
         let level = ensemble.trust.level;
         let leaders = text.tree.filter(|it| !(it.proposals > 0 && ensemble.settings.observer));
         let Some(LeadersTree { digest, trust, .. }) = leaders.filter(|_| mark("trees are compared at NEWLEADER"))
@@ -127,11 +128,11 @@ impl FollowHandler<'_> {
             && ensemble.trust.on_disk == Some(Trust::Confirmed)
             && self.following.sync.keep_old_files()
         {
-            cx.core.telemetry.metrics.count(Counter::DigestMismatchesCount);
+            cx.core.count(Counter::DigestMismatchesCount);
             tracing::error!(code = "RK3201", "the leader's snapshot may have wrong values; setting the old data aside");
         }
         if !is_same && level != Trust::Confirmed && level <= trust {
-            cx.core.telemetry.metrics.count(Counter::DigestMismatchesCount);
+            cx.core.count(Counter::DigestMismatchesCount);
             tracing::error!(
                 code = "RK3201",
                 leader = digest,
@@ -161,10 +162,10 @@ impl Member {
     /// right tree leave.
     pub(super) fn prepare_tree_for_leading(&mut self, cx: &mut Context<'_>) {
         self.ensemble.trust.comparisons.clear();
-        if !cx.core.settings.digest {
+        if !cx.core.settings().digest {
             self.ensemble.trust.confirm();
         }
-        cx.core.withholds_digests = self.ensemble.trust.level != Trust::Confirmed;
+        cx.core.withhold_digests(self.ensemble.trust.level != Trust::Confirmed);
     }
 
     /// A voter has compared its tree with this leader's. `answer` has its trust, and whether the trees are the same.
@@ -172,7 +173,7 @@ impl Member {
         let trust = &mut self.ensemble.trust;
         let Some((&is_same, letter)) = answer.split_last().filter(|_| trust.level != Trust::Confirmed) else { return };
         if is_same == 0 {
-            cx.core.telemetry.metrics.count(Counter::DigestMismatchesCount);
+            cx.core.count(Counter::DigestMismatchesCount);
             tracing::error!(
                 code = "RK3201", %voter,
                 "this leader's tree came as a snapshot, and differs from a voter's; handing the leadership to that voter"
@@ -182,7 +183,7 @@ impl Member {
             self.settle_leaders_tree(cx);
         } else if Trust::of_letter(letter) == Some(Trust::Confirmed) && trust.better_voter().is_none() {
             trust.confirm();
-            cx.core.withholds_digests = false;
+            cx.core.withhold_digests(false);
         } else {
             trust.comparisons.insert(voter, Comparison::Same);
         }
@@ -196,8 +197,8 @@ impl Member {
         // If another server leads, the leader that was asked may have restarted, which repairs its tree. It may then be
         // asked for a snapshot again.
         self.ensemble.trust.asked_leader.take_if(|asked| *asked != self.ensemble.voting.leader());
-        if cx.core.is_tree_damaged.swap(false, Ordering::Relaxed) {
-            cx.core.telemetry.metrics.count(Counter::DigestMismatchesCount);
+        if cx.core.tree_damage_flag().swap(false, Ordering::Relaxed) {
+            cx.core.count(Counter::DigestMismatchesCount);
             tracing::error!(
                 code = "RK3208",
                 "a znode has changed in this server's memory, so a learner has refused its snapshot; reloading the \
@@ -237,7 +238,7 @@ impl Member {
             .partition(|voter| leader.learners().has_live(*voter));
         if absent.is_empty() && (silent.is_empty() || trust.level == Trust::Unconfirmed) {
             trust.confirm();
-            cx.core.withholds_digests = false;
+            cx.core.withhold_digests(false);
         } else if trust.level == Trust::Differing {
             let mut unasked = silent.into_iter().filter(|voter| !trust.asked_successors.contains(voter));
             let asked = unasked.find(|voter| self.epoch_change.ask_successor(Some(*voter), Some(leader), cx).is_ok());

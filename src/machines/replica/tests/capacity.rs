@@ -10,11 +10,11 @@ use super::*;
 const FULL: ErrorCode = ErrorCode::BadArguments;
 
 fn weight(members: &Members, at: usize) -> u64 {
-    members.replicas[at].tree().weight(1 + u64::from(members.replicas[at].core.settings.shard_count))
+    members.replicas[at].tree().weight(1 + u64::from(members.replicas[at].core.settings().shard_count))
 }
 
 fn limit(members: &mut Members, at: usize, bytes: u64) {
-    members.replicas[at].core.settings.tree_limit = TreeLimit { bytes, error: FULL };
+    members.replicas[at].core.settings_mut().tree_limit = TreeLimit { bytes, error: FULL };
     members.replicas[at].take_live_settings();
 }
 

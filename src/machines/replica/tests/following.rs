@@ -60,7 +60,7 @@ fn a_marker_may_land_after_its_lineage_was_truncated() {
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Ack, 2 * ONE)]);
     assert_eq!((rig.replica.last_durable(), rig.current_epoch()), (Zxid(ONE + 2), 2));
     // The state on disk is truncated too.
-    let state = reload(&rig.disk, &rig.replica.core.settings, Zxid(ONE + 2)).unwrap();
+    let state = reload(&rig.disk, rig.replica.core.settings(), Zxid(ONE + 2)).unwrap();
     assert_eq!(state.sessions.len(), 2);
     rig.receive(link, &Packet::bare(PacketKind::UpToDate, Zxid::NONE));
     rig.sent(link);
@@ -168,7 +168,7 @@ fn what_a_leader_keeps_by_diff_is_shown_without_another_write() {
         rig.receive(link, &Packet::bare(if truncates { PacketKind::Trunc } else { PacketKind::Diff }, last));
         assert_eq!(rig.replica.last_committed(), Zxid(ONE + 3), "not before a quorum follows that leader");
         rig.finish(link, 1);
-        assert_eq!((rig.replica.last_committed(), rig.replica.core.zxids.released), (last, last));
+        assert_eq!((rig.replica.last_committed(), rig.replica.core.released()), (last, last));
     }
 }
 

@@ -191,8 +191,8 @@ fn an_upgrade_logs_a_raised_timeout() {
         let again = members.connect(at, 2, first.1, 1500);
         members.submit(at, (again, first.1), 1, OpCode::Create, create("/e", 1));
         members.run(300);
-        assert_eq!(members.replicas[LEADER].core.sessions.table.timeout_ms(first.1), Some(1500));
-        assert_eq!(members.replicas[at].core.sessions.table.live_timeout_ms(first.1), Some(1500));
+        assert_eq!(members.replicas[LEADER].core.session_table().timeout_ms(first.1), Some(1500));
+        assert_eq!(members.replicas[at].core.session_table().live_timeout_ms(first.1), Some(1500));
         members.alive[at].clear();
         members.run(1000);
         assert_eq!(global(&members), [first.1]);
@@ -400,9 +400,10 @@ fn a_create_session_in_the_log_ends_the_local_life_of_its_session() {
     let client = members.client(FOLLOWER, 1, 1000);
     let now = members.now();
     let leader = &mut members.replicas[LEADER];
-    leader.core.sessions.table.open(client.1, 1000, leader.core.sessions.clock.now());
+    let now = leader.core.expiry_clock().now();
+    leader.core.session_table_mut().open(client.1, 1000, now);
     let (zxid, changes) = leader.core.propose(client.1, Default::default(), &Admitted::create_session(1000), now);
-    leader.core.release_queue.push(Entry { zxid, changes, answer: None });
+    leader.core.release_queue_mut().push(Entry { zxid, changes, answer: None });
     members.run(100);
     assert!(members.replicas[FOLLOWER].member().clients.local().is_empty());
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/e", 1));

@@ -342,7 +342,7 @@ fn an_observer_of_ours_is_fed_by_a_follower_of_ours() {
     };
     relay(&mut follower, &mut observer);
     assert_eq!(observer.replica.service(), ringkeeper_state::mail::Service::Everybody);
-    assert_eq!(observer.replica.core.tree.digest(), follower.replica.core.tree.digest());
+    assert_eq!(observer.replica.core.tree().digest(), follower.replica.core.tree().digest());
     for counter in 6..=9 {
         follower.commit(leader, ONE + counter);
     }

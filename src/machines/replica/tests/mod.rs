@@ -79,7 +79,7 @@ fn tick_without_touches(replica: &mut Replica, now: Now) {
 }
 
 fn only_session(replica: &Replica) -> SessionId {
-    let mut sessions = replica.core.sessions.table.iter();
+    let mut sessions = replica.core.session_table().iter();
     let (session, _) = sessions.next().expect("a session");
     assert!(sessions.next().is_none());
     session
@@ -96,7 +96,7 @@ fn a_session_has_its_whole_timeout_from_the_mail_that_brought_it() {
     for ms in (5099..5299).step_by(25) {
         tick_without_touches(&mut replica, at(ms));
         assert!(
-            !replica.core.sessions.table.is_closing(session) && replica.core.sessions.table.contains(session),
+            !replica.core.session_table().is_closing(session) && replica.core.has_session(session),
             "expired at {ms}"
         );
     }
@@ -104,19 +104,19 @@ fn a_session_has_its_whole_timeout_from_the_mail_that_brought_it() {
     connect(&mut replica, 1, session, 200, at(9299));
     for ms in (9299..9499).step_by(25) {
         tick_without_touches(&mut replica, at(ms));
-        assert!(replica.core.sessions.table.contains(session), "expired at {ms}");
+        assert!(replica.core.has_session(session), "expired at {ms}");
     }
     let touches =
         ToReplica::Heard { shard: SHARD, sessions: vec![(session, at(14_499).mono)], through: at(14_499).mono };
     replica.on_mail(touches, at(14_499), &mut Effects::default());
     for ms in (14_499..14_699).step_by(25) {
         tick_without_touches(&mut replica, at(ms));
-        assert!(replica.core.sessions.table.contains(session), "expired at {ms}");
+        assert!(replica.core.has_session(session), "expired at {ms}");
     }
     for ms in (14_699..15_000).step_by(25) {
         tick_without_touches(&mut replica, at(ms));
     }
-    assert!(!replica.core.sessions.table.contains(session), "and no more than that");
+    assert!(!replica.core.has_session(session), "and no more than that");
 }
 
 /// Writes 5,000 small values beside one of a megabyte. Returns the journal's bytes at the beginning of each snapshot.
@@ -125,7 +125,7 @@ fn snapshots_of_a_large_tree(by_bytes: bool) -> Vec<u64> {
     let snapshots = SnapshotSettings { snap_count: 100, ..settings.snapshots.clone() };
     let Booted { mut replica, effects: mut out, .. } =
         boot(&NoMedia, Settings { snapshots, ..settings }, 1, at(0)).unwrap();
-    replica.core.storage.snapshots.waits_for_bytes = by_bytes;
+    replica.core.snapshots_mut().waits_for_bytes = by_bytes;
     let origin = connect(&mut replica, 0, SessionId::NONE, 40_000, at(1));
     let (session, mut begun) = (only_session(&replica), Vec::new());
     for xid in 0..5_000 {
@@ -144,7 +144,7 @@ fn snapshots_of_a_large_tree(by_bytes: bool) -> Vec<u64> {
         while !out.disk.is_empty() {
             for effect in std::mem::take(&mut out.disk) {
                 if matches!(effect, DiskEffect::SnapshotOpen { .. }) && xid > 0 {
-                    begun.push(replica.core.storage.journal.stats().bytes);
+                    begun.push(replica.core.journal().stats().bytes);
                 }
                 effect.done().into_iter().for_each(|news| replica.on_disk(news, at(1), &mut out));
             }
@@ -206,7 +206,7 @@ fn a_standalone_server_turns_clients_away_when_too_much_waits_for_its_disk() {
         let replies = turn(&mut replica, &mut out, DiskMode::Stalls);
         turned_away += replies.iter().filter(|kind| matches!(kind, AnswerKind::Hangup)).count();
     }
-    assert!(turned_away > 100 && replica.core.storage.journal.queued_batches() <= limits::JOURNAL_BATCHES_MAX + 1);
+    assert!(turned_away > 100 && replica.core.journal().queued_batches() <= limits::JOURNAL_BATCHES_MAX + 1);
     let answered = turn(&mut replica, &mut out, DiskMode::Answers).len();
     assert_eq!(answered + turned_away, 200);
     write(&mut replica, &mut out, 200);

@@ -93,7 +93,7 @@ fn an_observer_that_does_not_log_goes_on_from_memory() {
     rig.finish(link, 2);
     rig.commit(link, 2 * ONE + 1);
     assert_eq!((rig.logged, rig.replica.last_committed()), (0, Zxid(2 * ONE + 1)));
-    assert_eq!(rig.replica.core.sessions.table.iter().count(), 7);
+    assert_eq!(rig.replica.core.session_table().iter().count(), 7);
 }
 
 #[test]
@@ -106,8 +106,8 @@ fn what_an_observer_that_does_not_log_is_sent_as_a_whole_is_on_disk() {
     let (link, _) = rig.handshake(1);
     // The state of another member at its fourth transaction.
     let state = ringkeeper_state::snapshot::StreamChunks::new(
-        &leader.replica.core.tree,
-        leader.replica.core.sessions.table.iter(),
+        leader.replica.core.tree(),
+        leader.replica.core.session_table().iter(),
     );
     rig.receive(link, &Packet::bare(PacketKind::Snap, Zxid(ONE + 4)));
     for bytes in state {

@@ -87,8 +87,8 @@ fn sessions_of_the_read_only_mode_are_local_and_touch_nothing() {
     let replica = &members.replicas[FOLLOWER];
     let after = (replica.last_proposed(), replica.last_committed(), replica.tree().digest());
     assert_eq!(after, before);
-    assert_eq!(replica.core.sessions.ids.last(), silent.1, "and are never given again");
-    assert_eq!((replica.live_sessions(), replica.core.storage.journal.is_idle()), (Vec::new(), true));
+    assert_eq!(replica.core.sessions().ids.last(), silent.1, "and are never given again");
+    assert_eq!((replica.live_sessions(), replica.core.journal().is_idle()), (Vec::new(), true));
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn what_was_never_committed_is_not_shown() {
     assert_eq!(members.services()[LEADER], Service::ReadOnly);
     let leader = &members.replicas[LEADER];
     assert!(leader.tree().get("/lost").is_some() && leader.last_proposed() > committed, "it votes with it");
-    assert_eq!((leader.last_committed(), leader.core.zxids.released), (committed, committed));
+    assert_eq!((leader.last_committed(), leader.core.released()), (committed, committed));
     assert_eq!(members.survey(LEADER, SurveyKind::Totals).last_zxid, committed);
     // Read-only answers do not wait for the uncommitted write.
     let reader = members.client(LEADER, 2, 1000);

@@ -35,7 +35,7 @@ fn errors(members: &mut Members, client: Origin) -> Vec<ErrorCode> {
 #[test]
 fn the_work_between_two_commits_is_bounded_and_one_session_cannot_take_it_all() {
     let mut members = Members::serving(|_| {});
-    members.replicas[LEADER].core.settings.multi_ops_max = 50;
+    members.replicas[LEADER].core.settings_mut().multi_ops_max = 50;
     let clients = [1, 2, 3, 4].map(|slot| members.client(FOLLOWER, slot, 10_000));
     let mut xids = 1..;
     let mut ask = |members: &mut Members, client: usize, op, body| {
@@ -60,7 +60,7 @@ fn the_work_between_two_commits_is_bounded_and_one_session_cannot_take_it_all() 
 fn a_long_name_counts_as_many_znodes() {
     let mut members = Members::serving(|_| {});
     let client = members.client(FOLLOWER, 1, 10_000);
-    let long = "x".repeat(members.replicas[LEADER].core.settings.record_bytes_max * 2 / 5);
+    let long = "x".repeat(members.replicas[LEADER].core.settings().record_bytes_max * 2 / 5);
     members.submit(FOLLOWER, client, 1, OpCode::Multi, creates(&[("/t", 0), (&format!("/t/{long}"), 0)]));
     members.run_until_idle();
     members.answers(FOLLOWER, client.0);

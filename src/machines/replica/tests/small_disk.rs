@@ -149,7 +149,7 @@ fn recovers_from_a_full_disk(seed: u64) -> bool {
     w.i32(-1);
     let (body, origin) = (Bytes::from(body), connect(&mut run.replica, 0, SessionId::NONE, 40_000, at(0)));
     for write in 0..13 {
-        run.replica.core.storage.snapshots.is_requested |= write == 2;
+        run.replica.core.request_snapshot_if(write == 2);
         if write == 5 {
             run.disk.size = run.disk.room().volumes[0].own;
         }

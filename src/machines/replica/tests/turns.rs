@@ -10,7 +10,7 @@ use super::members::{FOLLOWER, LEADER, Members, create};
 fn longest_turn_of_synchronization(count: i32, force_snapshot: bool) -> usize {
     let mut members = Members::serving(|settings| settings.catch_up.force_snapshot = force_snapshot);
     let client = members.client(LEADER, 1, 30_000);
-    let znodes = |members: &Members| members.replicas[FOLLOWER].core.tree.znode_count();
+    let znodes = |members: &Members| members.replicas[FOLLOWER].core.tree().znode_count();
     let before = znodes(&members);
     members.hold(LEADER);
     for xid in 1..=count {

@@ -32,7 +32,7 @@ impl Leader {
     fn send_snapshot(rig: &mut Rig, epoch: i64, last: Zxid) -> (Leader, bool) {
         let (link, ack_epoch) = rig.handshake(epoch);
         rig.receive(link, &Packet::bare(PacketKind::Snap, last));
-        StreamChunks::new(&replica().core.tree, std::iter::empty()).for_each(|bytes| rig.receive_bytes(link, &bytes));
+        StreamChunks::new(replica().core.tree(), std::iter::empty()).for_each(|bytes| rig.receive_bytes(link, &bytes));
         rig.finish(link, epoch);
         (
             Leader {
@@ -164,7 +164,7 @@ fn a_member_can_replay_what_it_acknowledges_under_apache() {
     let (mut rig, mut leader) = with_a_differing_tree();
     assert!(leader.commit(&mut rig, 1));
     assert_eq!((rig.replica.service(), trust_on_disk(&rig)), (Service::Everybody, Trust::Differing));
-    let replayed = reload(&rig.disk, &rig.replica.core.settings, rig.replica.last_durable()).unwrap();
+    let replayed = reload(&rig.disk, rig.replica.core.settings(), rig.replica.last_durable()).unwrap();
     assert_eq!(replayed.zxid, leader.last);
 }
 

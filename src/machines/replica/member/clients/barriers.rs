@@ -92,7 +92,7 @@ impl Barriers {
         let barrier = if following.learner.leader_ability() == Ability::Full {
             Request::Sync(request(SessionId::NONE, OpCode::Sync))
         } else {
-            let session = *self.unused_session.get_or_insert_with(|| cx.core.sessions.new_id());
+            let session = *self.unused_session.get_or_insert_with(|| cx.core.new_session_id());
             Request::Write(request(session, OpCode::Delete), Some(ErrorCode::BadArguments))
         };
         requests.send(barrier, &mut following.learner, cx);

@@ -74,9 +74,9 @@ impl Expiry {
         let learners = leader.learners();
         // The session table has its own clock, which skips pauses of this process. Its times cannot be compared with
         // `cx.now.mono`, so the code below converts both to "milliseconds ago".
-        let now = core.sessions.clock.now();
+        let now = core.expiry_clock().now();
         // All shards, and the learners that still report, have reported their touches up to this time.
-        let reported_through = core.sessions.clock.confirmed().min(now.minus_ms(learners.report_age_ms()));
+        let reported_through = core.expiry_clock().confirmed().min(now.minus_ms(learners.report_age_ms()));
         // The extra time for which a member without leases may serve before it notices that it is cut off.
         let unleased_ms = if learners.were_mixed() { UNLEASED_HOPS_MAX * unleased_hop_ms(settings) } else { 0 };
         // Called for each session whose timeout has passed.
@@ -103,14 +103,14 @@ impl Expiry {
             earliest_expiry(ago(silent_ms), KnownTo::Leader { unleased_ms }, served_until, timeout_ms) >= NOW
         };
         // Postpone the expiry of each overdue session that may still be alive.
-        core.sessions.table.postpone_each(reported_through, now, may_be_alive);
+        core.session_table_mut().postpone_each(reported_through, now, may_be_alive);
 
         // Rule E4: also expire the sessions that the records from earlier epochs prove to be dead. Those records use
         // the monotonic clock, so convert `reported_through` to it.
         let through_mono = cx.now.mono.minus_ms(now.millis_since(reported_through));
         let served_until = learners.stopped_ms(any_learner).map(|ms| cx.now.mono.minus_ms(ms));
         for session in touches.take_expired(through_mono, served_until) {
-            core.sessions.table.expire_next(session);
+            core.session_table_mut().expire_next(session);
         }
         // Leases list the expiring sessions, so that learners stop serving them before the commit.
         core.expire_sessions(reported_through, cx.now, |session, zxid| leader.note_expiry_of(session, zxid));
@@ -138,8 +138,8 @@ impl Expiry {
         let reporter = learner.map_or(ReportedBy::Unknown, |(_, server)| ReportedBy::Only(server));
         for (session, timeout_ms) in sessions {
             // `vouch` restarts the timeout, but never moves the deadline earlier.
-            core.sessions.table.vouch(session, core.sessions.clock.now(), Some(timeout_ms));
-            if core.sessions.table.owner(session).is_none() && core.sessions.table.contains(session) {
+            core.vouch_session(session, Some(timeout_ms));
+            if core.session_table().owner(session).is_none() && core.has_session(session) {
                 let reported_by = self.reporters.entry(session).or_insert(reporter);
                 if *reported_by != reporter {
                     *reported_by = ReportedBy::Unknown;
@@ -178,7 +178,7 @@ impl Expiry {
             return;
         }
         self.lost_observers_scanned_at = cx.now.mono;
-        let sessions = &mut cx.core.sessions.table;
+        let sessions = cx.core.session_table_mut();
         for (session, _) in Vec::from_iter(sessions.iter()) {
             let owner = sessions.owner(session);
             let is_owner = |link, server| owner == Some(Owner::Learner(link)) || owner == Some(Owner::Member(server));

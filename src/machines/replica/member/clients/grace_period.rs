@@ -65,7 +65,7 @@ impl Member {
         // have appointed the next leader.
         let is_busy = self.stalls.is_stalled()
             || self.ensemble.membership.parked().is_some()
-            || cx.core.restore.is_under_way()
+            || cx.core.is_restoring()
             || self.ensemble.voting.has_appointed_leader();
         let lost = self.data.epochs.current();
         let keeps_clients = !is_busy && mark("a deposed leader holds its clients");
@@ -97,7 +97,7 @@ impl Member {
         tracing::info!(waited_ms, held = self.clients.queued.len(), "serving the waiting clients under the new leader");
         let is_planned = grace.announced == Some(epoch);
         if !is_planned {
-            cx.core.telemetry.metrics.count_extra(Extra::ElectionsHeld);
+            cx.core.metrics().count_extra(Extra::ElectionsHeld);
         }
         // Close the connections of clients that may have moved to another member, so that their old writes are not
         // resubmitted. In a planned epoch, the leader knows where the clients are, so only the connections of sessions
@@ -139,7 +139,7 @@ impl Clients {
                 && mark("no write is sent to a third leader")
                 && closed.insert(origin)
             {
-                if let Some(left_out) = cx.core.telemetry.log_throttle.allow(cx.now.mono) {
+                if let Some(left_out) = cx.core.may_log(cx.now.mono) {
                     tracing::warn!(
                         code = "RK3105", %session, ?op, left_out,
                         "two leaders were lost before they answered this client's write: closing its connection"
@@ -147,8 +147,8 @@ impl Clients {
                 }
                 // Later writes that are still in the mailbox must be refused too.
                 self.local.release(session, origin);
-                if cx.core.sessions.connection_of(session) == Some(origin) {
-                    cx.core.sessions.table.set_owner(session, None);
+                if cx.core.connection_of(session) == Some(origin) {
+                    cx.core.set_owner(session, None);
                 }
                 cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
             }
@@ -218,8 +218,8 @@ impl Clients {
         self.requests.on_role_ended(cx.core);
         // On a former leader, some answers were waiting for a quorum to confirm that it still leads. That will not
         // happen now, so their connections are closed below.
-        let unconfirmed = cx.core.release_queue.take_unconfirmed();
-        self.answer_overtaken_syncs(cx.core.zxids.committed, cx.core);
+        let unconfirmed = cx.core.release_queue_mut().take_unconfirmed();
+        self.answer_overtaken_syncs(cx.core.committed(), cx.core);
         // A barrier has no connection. `end_grace_period` resubmits it.
         for answer in unconfirmed.into_iter().filter(|answer| !is_barrier(answer.to)) {
             cx.core.answer_now(answer.to, AnswerKind::Hangup, cx.out);
@@ -255,6 +255,6 @@ impl Clients {
     }
 
     fn answer_overtaken_syncs(&mut self, committed: Zxid, core: &mut Core) {
-        core.release_queue.push_overtaken(self.requests.take_overtaken_syncs(committed));
+        core.release_queue_mut().push_overtaken(self.requests.take_overtaken_syncs(committed));
     }
 }

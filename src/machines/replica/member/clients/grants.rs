@@ -56,7 +56,7 @@ impl Grant {
 impl Grants {
     /// Records that this connection's handshake reply is queued after the last proposal.
     pub(crate) fn on_queued(&mut self, to: Origin, cx: &Context<'_>) {
-        self.queued.push_back(Grant { to, zxid: cx.core.zxids.proposed, queued_at: cx.now.mono });
+        self.queued.push_back(Grant { to, zxid: cx.core.proposed(), queued_at: cx.now.mono });
     }
 
     /// Answers the reconnection of a local session, at once unless it has writes under way.
@@ -79,7 +79,7 @@ impl Grants {
     fn retry_local(&mut self, requests: &Requests, cx: &mut Context<'_>) {
         // A backup is being restored. A grant would expose the backup's zxid before it is committed, and the restore
         // ends all sessions anyway. So close the waiting connections.
-        if cx.core.restore.is_under_way() && !self.local.is_empty() && mark("no grant leaves during a restore") {
+        if cx.core.is_restoring() && !self.local.is_empty() && mark("no grant leaves during a restore") {
             for connect in self.local.drain(..) {
                 cx.core.answer_now(connect.origin, AnswerKind::Hangup, cx.out);
             }
@@ -91,7 +91,7 @@ impl Grants {
 
     /// Sends a copy of each grant that has waited too long. The original stays queued, and will release the reads.
     fn grant_early(&mut self, quorum_confirmed_at: Instant, cx: &mut Context<'_>) {
-        self.queued.retain(|grant| grant.zxid > cx.core.zxids.committed);
+        self.queued.retain(|grant| grant.zxid > cx.core.committed());
         let mut due = BTreeSet::new();
         while let Some(grant) =
             self.queued.pop_front_if(|grant| grant.may_send_before_commit(quorum_confirmed_at, cx.now.mono))
@@ -103,7 +103,7 @@ impl Grants {
         }
         // Rule T2: a grant of a raised timeout must wait for the commit.
         let committed_ms = cx.core.committed_timeouts_ms();
-        let grants = cx.core.release_queue.answers().filter(|answer| match answer.kind {
+        let grants = cx.core.release_queue().answers().filter(|answer| match answer.kind {
             AnswerKind::Granted { session, timeout_ms } => {
                 committed_ms.get(&session).is_none_or(|ms| timeout_ms <= *ms) || !mark("a grant waits for its timeout")
             }

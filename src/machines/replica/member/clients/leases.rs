@@ -347,10 +347,9 @@ impl Leases {
     /// others are left out, because a report restarts the timeout even if the client is dead.
     pub(crate) fn resend_touches(&self, following: &mut Following, core: &Core) {
         let since = self.at_quorum_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
-        for (session, _) in core.sessions.table.iter() {
-            let is_due =
-                core.sessions.connection_of(session).is_some() && self.touches.may_be_touched_since(session, since);
-            if is_due && let Some(timeout_ms) = core.sessions.table.live_timeout_ms(session) {
+        for (session, _) in core.session_table().iter() {
+            let is_due = core.connection_of(session).is_some() && self.touches.may_be_touched_since(session, since);
+            if is_due && let Some(timeout_ms) = core.session_table().live_timeout_ms(session) {
                 following.touch([(session, timeout_ms)]);
             }
         }
@@ -370,8 +369,9 @@ impl Leases {
 /// Disconnects the sessions whose expiry the leader has proposed, so that the next lease does not cover them.
 fn disconnect_expiring(sessions: &[SessionId], cx: &mut Context<'_>) {
     // A follower normally closes the connection when the expiry commits. Do all such queued closes now.
-    let queued_hangups = cx.core.release_queue.take_answers(|_, answer| matches!(answer.kind, AnswerKind::Hangup));
-    let owners = Vec::from_iter(sessions.iter().filter_map(|session| cx.core.sessions.connection_of(*session)));
+    let queued_hangups =
+        cx.core.release_queue_mut().take_answers(|_, answer| matches!(answer.kind, AnswerKind::Hangup));
+    let owners = Vec::from_iter(sessions.iter().filter_map(|session| cx.core.connection_of(*session)));
     for origin in queued_hangups.into_iter().map(|answer| answer.to).chain(owners) {
         cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
     }

@@ -105,7 +105,7 @@ impl Clients {
             // Bring the shards up to date before they accept clients.
             cx.core.send_commits_to_shards(cx.out);
         }
-        for shard in 0..cx.core.settings.shard_count {
+        for shard in 0..cx.core.settings().shard_count {
             cx.out.mail.push((ShardId(shard), ToShard::Serve(service)));
         }
         self.leases.begin(self.me, service, cx);
@@ -119,10 +119,10 @@ impl Clients {
         self.requests = Requests::default();
         self.moves.abandon(cx.core);
         self.barriers.clear();
-        cx.core.release_queue.forget_answers();
+        cx.core.release_queue_mut().forget_answers();
         // Detach the sessions from this server's connections. A stalled shard may still submit an old request of such a
         // connection, which must then be refused.
-        cx.core.sessions.table.disown(self.me);
+        cx.core.session_table_mut().disown(self.me);
         self.serve(Service::Nobody, cx);
     }
 
@@ -132,7 +132,7 @@ impl Clients {
             return;
         }
         self.has_keeper_writes = are_on;
-        for shard in 0..cx.core.settings.shard_count {
+        for shard in 0..cx.core.settings().shard_count {
             cx.out.mail.push((ShardId(shard), ToShard::KeeperWrites(are_on)));
         }
     }
@@ -151,9 +151,9 @@ impl Clients {
         cx: &mut Context<'_>,
     ) {
         self.take_local_touches(&mut sessions, cx.core);
-        cx.core.sessions.on_touches(shard, &sessions, through);
+        cx.core.on_touches(shard, &sessions, through);
         for (session, at) in sessions {
-            let Some(timeout_ms) = cx.core.sessions.table.live_timeout_ms(session) else { continue };
+            let Some(timeout_ms) = cx.core.session_table().live_timeout_ms(session) else { continue };
             self.leases.touches.touch(session, timeout_ms, at);
             if let Role::Following(following) = role {
                 following.touch([(session, timeout_ms)]);
@@ -171,13 +171,13 @@ impl Clients {
     ) {
         // An Apache member keeps serving an evicted session. Its reports would keep that session alive forever.
         if let Role::Leading(leader) = role
-            && !cx.core.sessions.evicted.is_empty()
+            && !cx.core.sessions().evicted.is_empty()
             && self.expiry.reporter.is_some_and(|link| leader.learners().is_mixed(link))
         {
-            sessions.retain(|(session, _)| !cx.core.sessions.is_evicted(*session));
+            sessions.retain(|(session, _)| !cx.core.is_evicted(*session));
         }
         for &(session, timeout_ms) in &sessions {
-            if cx.core.sessions.table.contains(session) {
+            if cx.core.has_session(session) {
                 self.leases.touches.touch(session, timeout_ms, cx.now.mono);
             }
         }

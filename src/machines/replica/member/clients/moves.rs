@@ -35,13 +35,13 @@ enum MoveStatus {
 impl Moves {
     /// The leader has logged that the session has a new connection. Returns the old one, if this member has it.
     pub(crate) fn on_moved(&mut self, session: SessionId, core: &mut Core) -> Option<Origin> {
-        match core.sessions.table.owner(session) {
+        match core.session_table().owner(session) {
             Some(Owner::Conn(origin)) => {
                 self.possibly_moved.insert(session, MoveStatus::Moved);
                 return Some(origin);
             }
             // `Owner::Member` names the client's member before this move, so it is out of date.
-            Some(Owner::Member(_)) => core.sessions.table.set_owner(session, None),
+            Some(Owner::Member(_)) => core.set_owner(session, None),
             _ => {}
         }
         None
@@ -51,8 +51,7 @@ impl Moves {
     /// closes only when the refusal commits. If an election comes first, the connection's later writes must not be
     /// resubmitted (rule O8). Marking the session as moved ensures that.
     pub(crate) fn on_write_unanswered(&mut self, session: SessionId, connection: Origin, core: &Core) {
-        if core.sessions.connection_of(session) == Some(connection) && mark("no write is resubmitted behind a refusal")
-        {
+        if core.connection_of(session) == Some(connection) && mark("no write is resubmitted behind a refusal") {
             self.possibly_moved.insert(session, MoveStatus::Moved);
         }
     }
@@ -80,8 +79,8 @@ impl Moves {
     /// member no longer claims it.
     pub(crate) fn abandon(&mut self, core: &mut Core) {
         for session in std::mem::take(self).possibly_moved.into_keys() {
-            if core.sessions.connection_of(session).is_some() {
-                core.sessions.table.set_owner(session, None);
+            if core.connection_of(session).is_some() {
+                core.set_owner(session, None);
             }
         }
     }
@@ -89,11 +88,11 @@ impl Moves {
     /// A new epoch has begun. Disconnects the sessions whose [`MoveStatus`] does not let them continue in it.
     pub(super) fn disconnect_possibly_moved(&mut self, is_epoch_planned: bool, cx: &mut Context<'_>) {
         for (session, status) in std::mem::take(&mut self.possibly_moved) {
-            let Some(origin) = cx.core.sessions.connection_of(session) else { continue };
+            let Some(origin) = cx.core.connection_of(session) else { continue };
             if is_epoch_planned && status == MoveStatus::Unknown {
                 self.possibly_moved.insert(session, status);
             } else {
-                cx.core.sessions.table.set_owner(session, None);
+                cx.core.set_owner(session, None);
                 cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
             }
         }
@@ -104,7 +103,7 @@ impl Moves {
         if self.were_missed {
             self.were_missed = false;
             let connected_here =
-                core.sessions.table.iter().filter(|(session, _)| core.sessions.connection_of(*session).is_some());
+                core.session_table().iter().filter(|(session, _)| core.connection_of(*session).is_some());
             self.possibly_moved.extend(connected_here.map(|(session, _)| (session, MoveStatus::Unknown)));
         }
     }

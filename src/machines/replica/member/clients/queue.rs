@@ -98,14 +98,13 @@ impl Member {
     /// client is alive, even if it is dropped before it leaves the queue.
     #[cold]
     pub(in super::super) fn enqueue(&mut self, request: Queued, cx: &mut Context<'_>) {
-        let sessions = &mut cx.core.sessions;
         if self.role.leads()
             && let Some((session, handshake_timeout_ms)) = request.touch()
-            && sessions.table.contains(session)
-            && !sessions.is_evicted(session)
+            && cx.core.has_session(session)
+            && !cx.core.is_evicted(session)
             && mark("a queued request is a touch")
         {
-            sessions.table.vouch(session, sessions.clock.now(), handshake_timeout_ms);
+            cx.core.vouch_session(session, handshake_timeout_ms);
             // `leases.touches` is a second record of activity, which is kept for the next leader. Add only handshakes
             // (`handshake_timeout_ms` is set) to it here. Shards and learners report the other requests themselves, and
             // a resubmitted request may be much older than now.

@@ -33,11 +33,11 @@ impl Member {
         if !settings.read_only_mode || !is_idle {
             return;
         }
-        let may_show_data = self.data.may_vote && !self.data.is_prepared(cx.core) && !cx.core.storage.failed;
+        let may_show_data = self.data.may_vote && !self.data.is_prepared(cx.core) && !cx.core.has_disk_failed();
         let wait_ms = READ_ONLY_AFTER_MS_MIN.max(settings.tick_ms);
         if may_show_data && self.ensemble.voting.looking_ms(cx.now.mono) >= wait_ms {
             tracing::warn!(
-                code = "RK3104", zxid = %cx.core.zxids.released,
+                code = "RK3104", zxid = %cx.core.released(),
                 "no leader is found: serving read-only clients"
             );
             self.clients.serve(Service::ReadOnly, cx);
@@ -59,8 +59,8 @@ impl Clients {
             // Creating a global session needs a transaction. (Apache sends a bare reply header here: UB-15.)
             return disconnect(origin, role, cx);
         }
-        if session != SessionId::NONE && cx.core.sessions.table.contains(session) {
-            if let Some(left_out) = cx.core.telemetry.log_throttle.allow(cx.now.mono) {
+        if session != SessionId::NONE && cx.core.has_session(session) {
+            if let Some(left_out) = cx.core.may_log(cx.now.mono) {
                 tracing::info!(%session, left_out, "a read-only server cannot renew a global session");
             }
             return disconnect(origin, role, cx);
@@ -70,7 +70,7 @@ impl Clients {
             // The session is unknown here. `Refused` reports it as expired, which is certain only for an id that this
             // server issued. For other ids, `Hangup` closes the connection, so the client keeps its session and
             // retries.
-            let is_id_from_here = cx.core.sessions.ids.has_given(session);
+            let is_id_from_here = cx.core.sessions().ids.has_given(session);
             cx.core.answer_now(origin, if is_id_from_here { AnswerKind::Refused } else { AnswerKind::Hangup }, cx.out);
         }
     }

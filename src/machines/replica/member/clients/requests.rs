@@ -162,8 +162,8 @@ impl Entry {
     #[inline]
     fn is_finished(&self, core: &Core) -> bool {
         match self.state {
-            State::Ordered(_, position) => core.release_queue.is_released(position),
-            State::Proposed(zxid) => zxid <= core.zxids.released,
+            State::Ordered(_, position) => core.release_queue().is_released(position),
+            State::Proposed(zxid) => zxid <= core.released(),
             state => state == State::Done,
         }
     }
@@ -330,10 +330,10 @@ impl Requests {
                 continue;
             }
             let next = match (&request, state) {
-                (_, State::Ordered(_, position)) if core.release_queue.is_released(position) => continue,
+                (_, State::Ordered(_, position)) if core.release_queue().is_released(position) => continue,
                 (Request::Sync(_), State::Ordered(_, position)) if mark("a deposed leader asks its syncs again") => {
                     // No quorum will confirm this answer any more, so the next leader must answer the sync.
-                    core.release_queue.drop_answer(position);
+                    core.release_queue_mut().drop_answer(position);
                     State::Sent
                 }
                 (_, State::Ordered(zxid, _)) => {

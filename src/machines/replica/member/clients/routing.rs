@@ -32,7 +32,7 @@ impl Member {
             }
             ToReplica::Submit(submit) => self.on_submit(submit, cx),
             // The shard closes the connections that wait.
-            ToReplica::Barrier { .. } if cx.core.storage.failed || self.clients.service() == Service::Nobody => {}
+            ToReplica::Barrier { .. } if cx.core.has_disk_failed() || self.clients.service() == Service::Nobody => {}
             ToReplica::Barrier { shard, xid } => {
                 self.clients.barriers.on_barrier_request(shard, xid, &mut self.role, &mut self.clients.requests, cx)
             }
@@ -50,15 +50,15 @@ impl Member {
             }
             ToReplica::KeeperWord { origin, word } => self.on_keeper_word(origin, word, cx),
             ToReplica::TurnedAway(count) => self.diagnostics.on_clients_refused(count),
-            ToReplica::Slow(requests) => cx.core.telemetry.on_slow(requests, self.ordered_by(), cx.now.mono),
-            ToReplica::Timed(samples) => cx.core.telemetry.on_timed(&samples, self.ordered_by()),
+            ToReplica::Slow(requests) => cx.core.telemetry_mut().on_slow(requests, self.ordered_by(), cx.now.mono),
+            ToReplica::Timed(samples) => cx.core.telemetry_mut().on_timed(&samples, self.ordered_by()),
             // A monitoring command. Each shard sends its part as `Surveyed`, and the last part completes the answer.
             ToReplica::Survey { origin, kind } => {
-                let gathered = cx.core.telemetry.on_survey(origin, kind, cx.out);
+                let gathered = cx.core.telemetry_mut().on_survey(origin, kind, cx.out);
                 self.answer_survey(gathered, cx);
             }
             ToReplica::Surveyed { ticket, shard, report } => {
-                let gathered = cx.core.telemetry.on_surveyed(ticket, shard, *report);
+                let gathered = cx.core.telemetry_mut().on_surveyed(ticket, shard, *report);
                 self.answer_survey(gathered, cx);
             }
         }
@@ -69,14 +69,14 @@ impl Member {
         let Connect { origin, session, timeout_ms, .. } = connect;
         // If this session has a `reconfig` that waits for new voters, that request must be ordered first.
         self.order_parked_reconfig_of(session, cx);
-        if cx.core.storage.failed {
+        if cx.core.has_disk_failed() {
             return;
         }
         if self.clients.service() == Service::Nobody || self.clients.is_shutting_down() {
             return disconnect(origin, &self.role, cx);
         }
-        cx.core.telemetry.on_request();
-        if connect.last_zxid_seen > cx.core.zxids.committed {
+        cx.core.telemetry_mut().on_request();
+        if connect.last_zxid_seen > cx.core.committed() {
             // Rule C3: refuse a client that has seen more than this member has committed. Proposals do not count,
             // because they may still be lost.
             return cx.core.answer_now(origin, AnswerKind::Behind, cx.out);
@@ -110,7 +110,7 @@ impl Member {
         }
         // Expire nothing while requests are queued for a leader. The queue may hold a reconnection of an overdue
         // session.
-        if cx.core.storage.failed || self.must_queue_requests(cx.now.mono) {
+        if cx.core.has_disk_failed() || self.must_queue_requests(cx.now.mono) {
             return;
         }
         self.clients.expire_local_sessions(&self.role, cx);

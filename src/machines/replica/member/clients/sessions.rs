@@ -34,7 +34,7 @@ impl Clients {
     /// The connection on this server that owns the session, global or local.
     #[inline]
     pub(crate) fn connection_of(&self, session: SessionId, core: &Core) -> Option<Origin> {
-        core.sessions.connection_of(session).or_else(|| self.local.owner(session))
+        core.connection_of(session).or_else(|| self.local.owner(session))
     }
 
     /// Answers a handshake for a local session, or delays it if the session is upgrading. Returns false, and does
@@ -50,13 +50,13 @@ impl Clients {
         let Connect { origin, session, timeout_ms, .. } = *connect;
         let wants_new_session = session == SessionId::NONE;
         if wants_new_session && settings.local_sessions {
-            let session = core.sessions.new_id();
-            self.local.open(session, timeout_ms, origin, core.sessions.clock.now());
+            let session = core.new_session_id();
+            self.local.open(session, timeout_ms, origin, core.expiry_clock().now());
             core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
             return true;
         }
         if self.local.is_local(session) {
-            if let Some(old_connection) = self.local.renew(session, timeout_ms, origin, core.sessions.clock.now()) {
+            if let Some(old_connection) = self.local.renew(session, timeout_ms, origin, core.expiry_clock().now()) {
                 disconnect(old_connection, role, cx);
             }
             self.grants.grant_local(connect, &self.requests, cx);
@@ -76,13 +76,13 @@ impl Clients {
         // A leader or observer master keeps the owner until the session is renewed, so that it can refuse a late
         // request from the client's previous member.
         if !role.orders_writes() && !role.is_observer_master() {
-            core.sessions.on_gone(session, origin);
+            core.on_gone(session, origin);
         }
     }
 
     /// Restarts the timeouts of the local sessions in `sessions`, and removes them from the list.
     pub(crate) fn take_local_touches(&mut self, sessions: &mut Vec<(SessionId, Instant)>, core: &Core) {
-        sessions.retain(|(session, seen)| !self.local.hear(*session, core.sessions.clock.at(*seen)));
+        sessions.retain(|(session, seen)| !self.local.hear(*session, core.expiry_clock().at(*seen)));
     }
 
     /// Upgrades a local session if this request creates an ephemeral znode. If upgrading is disabled, returns the error
@@ -107,7 +107,7 @@ impl Clients {
 
     fn upgrade(&mut self, session: SessionId, role: &mut Role, cx: &mut Context<'_>) {
         let timeout_ms = self.local.upgrade(session).expect("a local session");
-        if let Some(left_out) = cx.core.telemetry.log_throttle.allow(cx.now.mono) {
+        if let Some(left_out) = cx.core.may_log(cx.now.mono) {
             tracing::info!(%session, left_out, "a local session becomes global");
         }
         self.submit_upgrade(session, timeout_ms, role, cx);
@@ -116,8 +116,8 @@ impl Clients {
     /// Returns a session to the upgrading state after its createSession was truncated.
     pub(crate) fn repeat_upgrade(&mut self, truncated: &TruncatedSession, core: &Core) {
         let TruncatedSession { session, origin, opened_ms, live_ms } = *truncated;
-        self.local.open(session, opened_ms, origin, core.sessions.clock.now());
-        self.local.renew(session, live_ms, origin, core.sessions.clock.now());
+        self.local.open(session, opened_ms, origin, core.expiry_clock().now());
+        self.local.renew(session, live_ms, origin, core.expiry_clock().now());
         self.local.upgrade(session);
     }
 
@@ -137,11 +137,10 @@ impl Clients {
             return self.requests.push(upgrade, State::Sent); // It is submitted in the next epoch.
         }
         let core = &mut *cx.core;
-        core.save_session_for_undo(core.zxids.proposed.next(), session);
-        core.sessions.table.open(session, timeout_ms, core.sessions.clock.now());
+        core.add_session(session, timeout_ms);
         self.finish_upgrade(session, core);
         let (zxid, changes) = core.propose(session, Xid(0), &Admitted::create_session(timeout_ms), cx.now);
-        core.release_queue.push(Entry { zxid, changes, answer: None });
+        core.release_queue_mut().push(Entry { zxid, changes, answer: None });
         self.requests.push(upgrade, State::Proposed(zxid));
     }
 
@@ -149,8 +148,8 @@ impl Clients {
     /// of this server.
     pub(crate) fn finish_upgrade(&mut self, session: SessionId, core: &mut Core) -> bool {
         let Some(upgraded) = self.local.upgraded(session) else { return false };
-        core.sessions.table.touch(session, core.sessions.clock.now(), upgraded.live_timeout_ms);
-        core.sessions.table.set_owner(session, upgraded.owner.map(Owner::Conn));
+        core.touch_session(session, upgraded.live_timeout_ms);
+        core.set_owner(session, upgraded.owner.map(Owner::Conn));
         true
     }
 
@@ -191,10 +190,9 @@ impl Clients {
     /// Expires overdue local sessions. Time counts only up to `clock.confirmed()`, the point up to which all client
     /// activity has been reported. So a stalled thread of this server cannot make a live session expire.
     pub(crate) fn expire_local_sessions(&mut self, role: &Role, cx: &mut Context<'_>) {
-        for (session, owner) in self.local.expired(cx.core.sessions.clock.confirmed()) {
-            let telemetry = &mut cx.core.telemetry;
-            telemetry.metrics.count(Counter::StaleSessionsExpired);
-            if let Some(left_out) = telemetry.log_throttle.allow(cx.now.mono) {
+        for (session, owner) in self.local.expired(cx.core.expiry_clock().confirmed()) {
+            cx.core.count(Counter::StaleSessionsExpired);
+            if let Some(left_out) = cx.core.may_log(cx.now.mono) {
                 tracing::info!(
                     %session,
                     left_out,
@@ -210,8 +208,8 @@ impl Clients {
     /// On the leader: whether the id belongs to a global session, a recently ended session, or a local session of this
     /// server. The learners' local sessions are unknown here.
     pub(crate) fn is_id_taken(&self, session: SessionId, core: &Core) -> bool {
-        let has_ended = core.sessions.ended.as_ref().is_some_and(|ended| ended.contains(session));
-        has_ended || core.sessions.table.contains(session) || self.local.is_local(session)
+        let has_ended = core.sessions().ended.as_ref().is_some_and(|ended| ended.contains(session));
+        has_ended || core.has_session(session) || self.local.is_local(session)
     }
 
     /// Whether the session may own ephemeral znodes; if not, the error for its client.
@@ -221,7 +219,7 @@ impl Clients {
         settings: &EnsembleSettings,
         core: &Core,
     ) -> Result<(), ErrorCode> {
-        if !settings.local_sessions || core.sessions.table.contains(session) {
+        if !settings.local_sessions || core.has_session(session) {
             Ok(())
         } else if self.local.is_local(session) {
             Err(ErrorCode::EphemeralOnLocalSession)
@@ -239,9 +237,9 @@ impl Clients {
     /// because a learner may use the same byte.
     pub(crate) fn may_be_local_elsewhere(&self, session: SessionId, core: &Core) -> bool {
         // `ended` lists the recently ended sessions. It is `None` if local sessions are disabled.
-        let has_not_ended = core.sessions.ended.as_ref().is_some_and(|ended| !ended.contains(session));
-        let was_issued_here = core.sessions.ids.has_given(session) || self.local.is_local(session);
-        has_not_ended && !was_issued_here && !core.sessions.table.contains(session)
+        let has_not_ended = core.sessions().ended.as_ref().is_some_and(|ended| !ended.contains(session));
+        let was_issued_here = core.sessions().ids.has_given(session) || self.local.is_local(session);
+        has_not_ended && !was_issued_here && !core.has_session(session)
     }
 }
 

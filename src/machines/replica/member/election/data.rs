@@ -48,8 +48,8 @@ impl DataState {
         settings: &EnsembleSettings,
         core: &Core,
     ) -> DataState {
-        let is_damaged = core.storage.is_damaged();
-        let is_empty = core.zxids.proposed == Zxid::ZERO && snapshot_count == 0;
+        let is_damaged = core.storage().is_damaged();
+        let is_empty = core.proposed() == Zxid::ZERO && snapshot_count == 0;
         let is_lost = is_empty && settings.empty_disk == EmptyDisk::IsNotNew;
         let may_vote = !is_damaged && !is_lost;
         // A member with a currentEpoch is not new, even if its ensemble has no transactions yet.
@@ -70,8 +70,8 @@ impl DataState {
     /// Whether the data is a restored backup that has not been in an epoch yet. Such a member may have forgotten its
     /// acknowledgements, so it counts in no ordinary quorum (rule R1).
     pub(crate) fn is_prepared(&self, core: &Core) -> bool {
-        self.offline_restore_zxid == Some(core.zxids.proposed)
-            && self.epochs.current() == Epoch::of(core.zxids.proposed)
+        self.offline_restore_zxid == Some(core.proposed())
+            && self.epochs.current() == Epoch::of(core.proposed())
             && mark("prepared data votes only with its like")
     }
 
@@ -93,7 +93,7 @@ impl DataState {
     /// synchronization fails, they are removed by reloading from an older snapshot. No snapshot may be taken meanwhile,
     /// because a purge could then delete that older snapshot.
     pub(crate) fn is_log_ahead_of_epoch(&self, settings: &EnsembleSettings, core: &Core) -> bool {
-        settings.writes_journal() && Epoch::of(core.zxids.proposed) > self.epochs.current()
+        settings.writes_journal() && Epoch::of(core.proposed()) > self.epochs.current()
     }
 
     /// The currentEpoch to record in a snapshot: the last epoch whose synchronization this server has fully received.
@@ -107,7 +107,7 @@ impl DataState {
 
     /// Whether nothing is on its way to the disk.
     pub(crate) fn is_disk_idle(&self, core: &Core) -> bool {
-        let storage = &core.storage;
+        let storage = core.storage();
         // A new journal exists on disk only after its first batch. Wait for that before a role writes an epoch file,
         // because the next start would treat an epoch file without a journal as damage.
         let awaits_first_batch = !storage.has_durable_batch && !storage.is_damaged();
@@ -121,27 +121,26 @@ impl DataState {
     /// Call when the disk is idle. If the state in memory matches the disk, returns the last zxid, with which the next
     /// role starts. Returns `None` if the state must first be reloaded, or if the disk is too full for a role.
     pub(crate) fn reconcile_with_disk(&self, ensemble: &Ensemble, cx: &mut Context<'_>) -> Option<Zxid> {
-        let storage = &mut cx.core.storage;
-        if !storage.lineage.matches_disk() {
+        if !cx.core.matches_disk() {
             // The data is being replaced or reloaded, or a replacement was abandoned.
-            storage.reload_if_disk_differs(&cx.core.settings, cx.out);
+            cx.core.reload_if_disk_differs(cx.out);
             return None;
         }
         if ensemble.voting.has_digest_mismatch() {
             // The tree is damaged, or contains a disputed transaction that was not logged.
-            storage.request_reload(Reload::All, &cx.core.settings, cx.out);
+            cx.core.request_reload(Reload::All, cx.out);
             return None;
         }
-        if storage.snapshots.space.is_too_full_for_role() {
+        if cx.core.space().is_too_full_for_role() {
             // The disk is full, so the next role would fail too.
             return None;
         }
         if !ensemble.settings.writes_journal() {
             // This observer has no journal to compare with, so it continues from the last zxid in memory. If that
             // transaction was never committed, the observer gets a snapshot.
-            return Some(cx.core.zxids.proposed);
+            return Some(cx.core.proposed());
         }
-        let last = storage.journal.last_durable();
+        let last = cx.core.journal().last_durable();
         let current = self.epochs.current();
         if Epoch::of(last) > current && self.may_vote {
             // A synchronization ended before currentEpoch was written, so none of it was acknowledged. Truncate it, and
@@ -153,7 +152,7 @@ impl DataState {
                 "truncating the transactions of an unfinished synchronization"
             );
             let end_of_current = Zxid(current.next().begin().0 - 1);
-            storage.request_reload(Reload::Below(end_of_current), &cx.core.settings, cx.out);
+            cx.core.request_reload(Reload::Below(end_of_current), cx.out);
             return None;
         }
         Some(last)

@@ -89,7 +89,7 @@ impl Diagnostics {
     pub(crate) fn on_epoch_begun(&mut self, epoch: Epoch, leader: ServerId, role: &Role, cx: &mut Context<'_>) {
         let idle_ms = cx.now.mono.millis_since(self.without_role_since);
         self.timeline.on_epoch(epoch, leader, idle_ms, cx.now);
-        let metrics = &mut cx.core.telemetry.metrics;
+        let metrics = cx.core.metrics();
         metrics.add(Basic::UnavailableTime, idle_ms);
         if role.leads() {
             metrics.add(Basic::LeaderUnavailableTime, idle_ms);

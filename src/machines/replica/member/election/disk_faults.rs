@@ -52,7 +52,7 @@ impl Member {
     pub(in super::super) fn on_space_event(&mut self, news: RoomNews, cx: &mut Context<'_>) {
         cx.core.disk().on_room(news, cx.now);
         cx.core.disk().cancel_replacement_without_segment(news, cx.now, cx.out);
-        if cx.core.storage.has_replacement_failed() {
+        if cx.core.storage().has_replacement_failed() {
             // The snapshot that was to replace this server's data did not fit. The old data on disk is still valid, and
             // the new data is fetched again when there is space for it.
             self.leave_role(RoleExit::dropping_clients(DISK_FULL), cx);
@@ -64,10 +64,8 @@ impl Member {
     /// Tells the core what it may delete to free space (`core/space/`), and gives up the role if no space can be freed.
     pub(in super::super) fn manage_space(&mut self, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        // `shortage.file` means that an epoch file or a list of servers did not fit on the disk. Clear the flag once
-        // all those files are written.
-        if self.data.epochs.are_written() && !core.storage.awaits_server_list_write() {
-            core.storage.snapshots.space.shortage.file = false;
+        if self.data.epochs.are_written() {
+            core.on_epoch_files_written();
         }
         let settings = &self.ensemble.settings;
         let is_sync_unfinished = self.data.has_votable_data() && self.data.is_log_ahead_of_epoch(settings, core);
@@ -79,7 +77,7 @@ impl Member {
                 handler.cancel_journal_read(link, JOURNAL_PURGED, cx);
             }
         }
-        if cx.core.storage.snapshots.space.wait() < SpaceWait::Stuck {
+        if cx.core.space_wait() < SpaceWait::Stuck {
             return;
         }
         self.leave_role(RoleExit::dropping_clients(DISK_FULL), cx);
@@ -111,11 +109,8 @@ fn space_policy(
     core: &Core,
 ) -> SpacePolicy {
     // Keep the journal that a learner is reading, unless space is short.
-    let may_purge = if is_journal_read {
-        core.storage.snapshots.space.is_short() && mark("no learner keeps a full disk's journal")
-    } else {
-        true
-    };
+    let may_purge =
+        if is_journal_read { core.space().is_short() && mark("no learner keeps a full disk's journal") } else { true };
     let is_log_ahead = data.is_log_ahead_of_epoch(settings, core);
     if data.has_votable_data() {
         return SpacePolicy {
@@ -138,19 +133,17 @@ fn space_policy(
 /// The zxid up to which a purge may treat the journal as committed. `known` is the last commit that this member has seen.
 fn purgeable_through(is_in_epoch: bool, known: Zxid, core: &Core) -> Zxid {
     if is_in_epoch {
-        core.zxids.committed
-    } else if core.storage.snapshots.space.is_out_of_space()
-        && mark("a full member without a leader keeps one snapshot")
-    {
+        core.committed()
+    } else if core.space().is_out_of_space() && mark("a full member without a leader keeps one snapshot") {
         // The member cannot join a leader until it has freed space. So treat the whole log as committed, which lets the
         // purge keep only the newest snapshot. If a leader later asks to truncate below that snapshot, the member
         // fetches the leader's snapshot instead.
-        core.zxids.proposed
+        core.proposed()
     } else {
         // After a restart, `committed` is simply the end of the log, which the next leader may truncate. Keep the
         // second newest snapshot, so that an earlier state can still be rebuilt, unless a later commit is known.
-        let second_newest = core.storage.snapshots.second_newest_usable();
+        let second_newest = core.snapshots().second_newest_usable();
         let is_known_later = known > second_newest && mark("a known commit outlasts its leader");
-        core.zxids.committed.min(if is_known_later { known } else { second_newest })
+        core.committed().min(if is_known_later { known } else { second_newest })
     }
 }

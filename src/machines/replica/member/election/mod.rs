@@ -42,7 +42,7 @@ impl Member {
         }
         let Some(last) = self.data.reconcile_with_disk(&self.ensemble, cx) else { return };
         let core = &mut *cx.core;
-        core.zxids.proposed = last;
+        core.resume_from(last);
         // If this server leads next, it commits its whole log, and must be able to send all of it to learners.
         self.learner_sync.move_uncommitted_to_log();
 
@@ -59,9 +59,9 @@ impl Member {
         if let Some(grace) = &mut self.clients.grace_period {
             grace.on_plan_failed(); // If an epoch was announced, this election replaces it.
         }
-        core.telemetry.metrics.count(Counter::LookingCount);
+        core.count(Counter::LookingCount);
         // Without a durable zxid, this server reports that it has no data to vote with.
-        let durable = if self.data.may_vote { core.storage.durable() } else { None };
+        let durable = if self.data.may_vote { core.durable() } else { None };
         let on_disk = durable.as_ref().map(|durable| tracing::field::display(durable.through()));
         tracing::info!(on_disk, epoch = self.data.epochs.current().0, "looking for a leader");
         self.begin_next_round(cx);
@@ -73,7 +73,7 @@ impl Member {
         let is_candidate_foreign =
             matches!(self.role, Role::Looking) && self.ensemble.voting.mesh().is_foreign(self.ensemble.voting.leader());
         if is_candidate_foreign
-            && !cx.core.storage.awaits_server_list_write()
+            && !cx.core.awaits_server_list_write()
             && mark("a vote for a foreign server is withdrawn")
         {
             self.begin_next_round(cx);
@@ -84,7 +84,7 @@ impl Member {
     /// Starts an election round. Must not be called while a list of servers is being written
     /// (`awaits_server_list_write`).
     fn begin_next_round(&mut self, cx: &mut Context<'_>) {
-        let (settings, durable) = (&self.ensemble.settings, cx.core.storage.durable());
+        let (settings, durable) = (&self.ensemble.settings, cx.core.durable());
         let eligibility = self.data.eligibility(settings, cx.core);
         self.ensemble.voting.look(durable.as_ref(), self.data.epochs.current(), eligibility, settings, cx);
     }
@@ -123,7 +123,7 @@ impl Member {
         let newer = self.ensemble.voting.election_mut().newer_view(from, &notification);
         if let Some(view) = newer
             && is_looking
-            && !cx.core.storage.awaits_server_list_write()
+            && !cx.core.awaits_server_list_write()
         {
             self.ensemble.activate(&view, None, cx);
             self.begin_next_round(cx);

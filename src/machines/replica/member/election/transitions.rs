@@ -49,22 +49,17 @@ impl Member {
         self.diagnostics.on_epoch_begun(epoch, self.ensemble.voting.leader(), &self.role, cx);
         self.clients.carry_grace_period_into(epoch, &mut self.epoch_change, cx);
 
-        // As on an Apache leader, replies now carry the zxid with the new epoch and counter 0, which is not a
-        // transaction. Skip this if the member has rejoined an epoch whose zxids its clients have already seen.
-        if epoch.begin() > cx.core.zxids.released {
-            cx.core.release_queue.begin_epoch(epoch.begin());
-        }
-        cx.core.zxids.committed = cx.core.zxids.committed.max(epoch.begin());
+        cx.core.begin_epoch(epoch);
         // A pending list of servers may now be committed.
-        self.ensemble.activate_through(cx.core.zxids.committed, None, self.role.following(), cx);
+        self.ensemble.activate_through(cx.core.committed(), None, self.role.following(), cx);
         self.ensemble.membership.queue_view_for_shards(&self.ensemble.settings, cx);
         cx.core.send_commits_to_shards(cx.out);
     }
 
     pub(in super::super) fn tick_role(&mut self, cx: &mut Context<'_>) {
         // The journal pauses while a snapshot replaces the data. A long queue then does not indicate a slow disk.
-        if cx.core.storage.journal.queued_batches() > limits::JOURNAL_BATCHES_MAX
-            && !cx.core.storage.lineage.is_replacing_disk()
+        if cx.core.journal().queued_batches() > limits::JOURNAL_BATCHES_MAX
+            && !cx.core.storage().lineage.is_replacing_disk()
         {
             self.leave_role(
                 RoleExit::dropping_clients("this server's disk is too far behind: the journal's write queue is full"),
@@ -117,11 +112,11 @@ impl Member {
             if self.clients.grace_period.is_some() || was_serving_learner {
                 // Forget which other member each session is connected to, because clients may reconnect elsewhere
                 // during the election.
-                cx.core.sessions.table.forget_remote_owners();
+                cx.core.session_table_mut().forget_remote_owners();
             }
         }
         // A wait for disk space may have caused a timeout that ended the role. So mention the wait in the reason.
-        let is_held_up = cx.core.storage.snapshots.space.wait() > SpaceWait::Brief && role_exit.why != DISK_FULL;
+        let is_held_up = cx.core.space_wait() > SpaceWait::Brief && role_exit.why != DISK_FULL;
         let why = role_exit.why + if is_held_up { "; its disk is full, so writes wait for a purge" } else { "" };
         let why = why.as_str();
         tracing::warn!(
@@ -172,11 +167,11 @@ impl Member {
             self.learner_sync.set_uncommitted(leader.into_outstanding());
         }
         // These proposals have reached no follower, but they are in this server's journal.
-        for (zxid, record) in cx.core.proposals.unsent.drain(..) {
+        for (zxid, record) in cx.core.take_unsent_proposals() {
             self.learner_sync.on_logged(zxid, record);
         }
         // Stop recording the authors of transactions until the next epoch.
-        cx.core.writers.end(cx.core.zxids.proposed);
+        cx.core.end_writer_notes();
         self.diagnostics.on_role_ended(cx.now.mono);
         self.epoch_change.on_role_ended();
         self.port_checks = PortChecks::default();

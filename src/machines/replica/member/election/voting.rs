@@ -163,7 +163,7 @@ impl Voting {
 
     pub(crate) fn on_decided(&mut self, leader: ServerId, cx: &mut Context<'_>) {
         self.took_ms = self.looking_ms(cx.now.mono);
-        cx.core.telemetry.metrics.add(Basic::ElectionTime, self.took_ms);
+        cx.core.metrics().add(Basic::ElectionTime, self.took_ms);
         self.mesh.set_looking(false);
         tracing::info!(leader = %leader, took_ms = self.took_ms, "elected");
     }

@@ -50,7 +50,7 @@ impl Member {
     /// Called at the end of a turn. Plans an epoch if a backup waits to be restored. If an epoch is planned, ends the
     /// old epoch once everything in it is committed.
     pub(super) fn continue_epoch_change(&mut self, cx: &mut Context<'_>) {
-        if cx.core.restore.is_pending() {
+        if cx.core.restore_stage().is_pending() {
             restore::note_outcome(&self.role, &self.epoch_change, cx.core);
             if restore::needs_new_epoch(&self.role, cx.core) {
                 self.epoch_change.plan(cx.now.mono);
@@ -70,7 +70,7 @@ impl Member {
             return;
         }
         let next = Epoch(leader.next_epoch());
-        if cx.core.restore.is_under_way() {
+        if cx.core.is_restoring() {
             if let Some(next) = self.restore_before(next, cx) {
                 let successor = None; // Only this server has the backup, so it leads on.
                 self.restart_role(next, successor, cx);

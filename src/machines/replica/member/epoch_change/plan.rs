@@ -60,7 +60,7 @@ impl EpochChange {
 
     /// Whether the leader must answer all requests now, so that its epoch can end.
     pub(crate) fn is_epoch_ending(&self, core: &Core) -> bool {
-        self.is_planned() || core.restore.is_under_way()
+        self.is_planned() || core.is_restoring()
     }
 
     /// Whether a successor has been asked within this time.
@@ -100,13 +100,13 @@ impl EpochChange {
         let now = cx.now.mono;
         let Some(plan) = &mut self.plan else {
             if let Role::Leading(leader) = role
-                && self.triggers.poll(leader, cx.core.zxids.proposed, settings, now)
+                && self.triggers.poll(leader, cx.core.proposed(), settings, now)
             {
                 self.plan(now);
             }
             return Ok(());
         };
-        if cx.core.restore.is_writing() {
+        if cx.core.restore_stage().is_writing() {
             // Writing a restored backup may take long, so keep restarting the plan's timeout. Backdate the start by
             // `LAG_MS_MAX`, so that `may_end_epoch` does not wait for lagging followers again.
             plan.began = now.minus_ms(LAG_MS_MAX);
@@ -129,7 +129,7 @@ impl EpochChange {
     pub(crate) fn may_end_epoch(&self, leader: &Leader, cx: &Context<'_>) -> bool {
         let Some(plan) = self.plan.as_ref().filter(|plan| plan.next.is_none()) else { return false };
         let waits_for_all = cx.now.mono.millis_since(plan.began) < LAG_MS_MAX;
-        cx.core.storage.journal.is_idle() && cx.core.proposals.unsent.is_empty() && leader.is_done(waits_for_all)
+        cx.core.journal().is_idle() && !cx.core.has_unsent_proposals() && leader.is_done(waits_for_all)
     }
 
     /// The old epoch has ended for this server. Tells its learners, if it has any.
@@ -144,7 +144,7 @@ impl EpochChange {
             cx.steps.master(|out| learners.announce(next.0, successor, out));
             // The links are about to close, so record each session's owner by server id instead of by link.
             let servers = learners.server_by_link();
-            cx.core.sessions.table.unlink(|link| servers.get(&link).copied());
+            cx.core.session_table_mut().unlink(|link| servers.get(&link).copied());
             // The next zxid rollover waits until these learners have rejoined.
             self.triggers.awaited_learners = learners.servers().map(|(_, server)| server).collect();
         }

@@ -23,7 +23,7 @@ use crate::replica::member::role::Role;
 
 /// Whether a backup waits for this leader to end its epoch.
 pub(super) fn needs_new_epoch(role: &Role, core: &Core) -> bool {
-    matches!(core.restore, Restore::Waiting(_)) && role.orders_writes()
+    matches!(core.restore_stage(), Restore::Waiting(_)) && role.orders_writes()
 }
 
 /// Ends the restore that is under way, if it has succeeded or has lost its leader.
@@ -32,7 +32,7 @@ pub(super) fn note_outcome(role: &Role, epoch_change: &EpochChange, core: &mut C
     let is_between_epochs = epoch_change.is_planned() && !role.is_in_epoch();
     let keeps_leading = role.leads() || is_between_epochs;
     let is_ending_own_epoch = role.leads() && epoch_change.is_planned();
-    let outcome = match core.restore {
+    let outcome = match *core.restore_stage() {
         Restore::Evicting(..) if !keeps_leading => Err(RestoreFailure::StoppedLeadingWhileEvicting),
         Restore::Waiting(_) if !keeps_leading => Err(RestoreFailure::StoppedLeading),
         Restore::Writing if !is_ending_own_epoch => Err(RestoreFailure::OutcomeUnknown),
@@ -47,8 +47,8 @@ impl Member {
     /// Advances the restore, once all proposals are committed and the epoch `next` could start. Returns the epoch to
     /// start, or `None` until the backup is on disk.
     pub(super) fn restore_before(&mut self, next: Epoch, cx: &mut Context<'_>) -> Option<Epoch> {
-        let last = cx.core.zxids.proposed;
-        match &cx.core.restore {
+        let last = cx.core.proposed();
+        match cx.core.restore_stage() {
             // The backup has later zxids than the ensemble: first an epoch above them begins.
             Restore::Waiting(state) if state.zxid > last => Some(next.max(Epoch::of(state.zxid).next())),
             // The backup replaces the state in memory, and `replace_state_with_backup` goes on to `Writing`.
@@ -58,13 +58,13 @@ impl Member {
                 self.clients.requests.forget_answered(cx.core);
                 cx.core.replace_state_with_backup(cx.out);
                 reset_derived_state(&mut self.ensemble, &mut self.learner_sync, cx);
-                cx.core.storage.set_old_files_aside(cx.out);
+                cx.core.storage().set_old_files_aside(cx.out);
                 cx.core.disk().replace_on_disk(self.data.epochs.current().0, cx.now, cx.out);
                 None
             }
-            Restore::Writing if !cx.core.storage.lineage.matches_disk() => None,
+            Restore::Writing if !cx.core.matches_disk() => None,
             Restore::Writing => {
-                cx.core.restore = Restore::Spreading(last);
+                cx.core.advance_restore(Restore::Spreading(last));
                 self.diagnostics.on_restored(cx.now);
                 Some(next)
             }

@@ -31,8 +31,7 @@ impl SyncHandler<'_> {
             // instead.
             let server_by_link = leader.learners().server_by_link();
             cx.core
-                .sessions
-                .table
+                .session_table_mut()
                 .unlink(|old_link| server_by_link.get(&old_link).copied().filter(|location| *location == server));
         }
         assert!(!cx.steps.has_commits(), "what is committed by now must be in the lineage that is sent");
@@ -100,8 +99,8 @@ impl SyncHandler<'_> {
         let queue_bytes_max = 2 * self.ensemble.tuning.backlog_bytes_max;
         // While a snapshot is sent, the old values of changed znodes stay in memory, at worst a whole second tree.
         // Allow as many such copies as fit into the tree's memory limit, but at least one.
-        let (tree_bytes_max, index_count) = cx.core.capacity.limit();
-        let tree_bytes = cx.core.tree.weight(index_count).max(1);
+        let (tree_bytes_max, index_count) = cx.core.tree_limit();
+        let tree_bytes = cx.core.tree().weight(index_count).max(1);
         let old_trees_max = (tree_bytes_max / tree_bytes).max(1) as usize;
         cx.steps.master(|out| self.master.learners().drop_costly(queue_bytes_max, old_trees_max, out));
     }

@@ -187,7 +187,7 @@ impl LearnerSync {
                 // This learner finished a synchronization on its last link, but did not catch up with the writes made
                 // meanwhile. Another snapshot would leave it as far behind, so allow a range of any size.
                 // Likewise if this leader's tree is not confirmed: its snapshot could replace the only right tree.
-                if master.learners().resumes(link) || cx.core.withholds_digests {
+                if master.learners().resumes(link) || cx.core.withholds_digests() {
                     order.bytes_max = u64::MAX;
                 }
                 self.start_journal_read(order, first_packet(self.committed_log.last()), master.learners(), cx)
@@ -205,7 +205,7 @@ impl LearnerSync {
         cx: &mut Context<'_>,
     ) -> Option<Zxid> {
         admit_sync(link, SyncKind::Diff, learners, cx)?;
-        cx.core.telemetry.metrics.count(Counter::DiffCount);
+        cx.core.count(Counter::DiffCount);
         tracing::info!(mode = ?first.kind, zxid = %first.zxid, after = %after, "synchronizing a learner");
         self.send_committed(link, first.to_bytes().into(), after, learners, cx);
         Some(self.committed_log.last())
@@ -217,7 +217,7 @@ impl LearnerSync {
         let mut chunks = DiffChunks {
             head,
             records: self.committed_log.above(after).cloned().collect(),
-            chunk_bytes: cx.core.settings.znodes_at_once.saturating_mul(ZNODE_BYTES).max(CHUNK_BYTES_MIN),
+            chunk_bytes: cx.core.settings().znodes_at_once.saturating_mul(ZNODE_BYTES).max(CHUNK_BYTES_MIN),
         };
         let Some(first) = chunks.next() else { return };
         cx.steps.master(|out| match chunks.records.is_empty() {
@@ -231,15 +231,15 @@ impl LearnerSync {
     fn plan_journal_read(&self, link: LinkId, after: Zxid, factor: f64, cx: &Context<'_>) -> Option<StretchOrder> {
         let core = &*cx.core;
         let through = self.committed_log.oldest().unwrap_or(self.committed_log.last());
-        let segments = core.storage.journal.segments_from(after);
+        let segments = core.journal().segments_from(after);
         // The journal must reach back to `after`, and be durable up to where the transactions in memory start.
-        if segments.is_empty() || through > core.storage.journal.last_durable() {
+        if segments.is_empty() || through > core.journal().last_durable() {
             return None;
         }
         // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
-        let snapshot_bytes = stream::bytes(&core.tree, core.sessions.table.len());
+        let snapshot_bytes = stream::bytes(core.tree(), core.session_table().len());
         let bytes_max = if factor == 0.0 { u64::MAX } else { (snapshot_bytes as f64 * factor) as u64 };
-        Some(StretchOrder { link, journal: core.storage.journal.id(), segments, after, through, bytes_max })
+        Some(StretchOrder { link, journal: core.journal().id(), segments, after, through, bytes_max })
     }
 
     /// Starts reading a range. Nothing is sent until the reader has verified it. Later commits are queued for the
@@ -300,7 +300,7 @@ impl LearnerSync {
         match news {
             // The reader has verified that the whole range is on disk.
             RangeNews::Proven { .. } => {
-                cx.core.telemetry.metrics.count(Counter::DiffCount);
+                cx.core.count(Counter::DiffCount);
                 tracing::info!(mode = "Diff", "synchronizing a learner from the journal on disk");
                 cx.steps.master(|out| learners.on_range_proven(link, now, out));
             }
@@ -351,7 +351,7 @@ impl LearnerSync {
 
     /// The links whose ranges begin in a segment that has been purged.
     pub(crate) fn links_with_purged_journal(&self, core: &Core) -> Vec<LinkId> {
-        let is_purged = |first| !core.storage.journal.segments_from(Zxid::ZERO).contains(first);
+        let is_purged = |first| !core.journal().segments_from(Zxid::ZERO).contains(first);
         self.journal_reads.iter().filter(|(_, first)| is_purged(*first)).map(|(link, _)| *link).collect()
     }
 
@@ -406,13 +406,13 @@ impl Iterator for DiffChunks {
 pub(crate) fn send_snapshot(link: LinkId, master: &mut Master<'_>, cx: &mut Context<'_>) -> Option<Zxid> {
     admit_sync(link, SyncKind::Snap, master.learners(), cx)?;
     let core = &mut *cx.core;
-    let zxid = core.zxids.proposed;
-    core.telemetry.metrics.count(Counter::SnapCount);
-    tracing::info!(mode = "Snap", %zxid, znodes = core.tree.znode_count(), "synchronizing a learner");
+    let zxid = core.proposed();
+    core.count(Counter::SnapCount);
+    tracing::info!(mode = "Snap", %zxid, znodes = core.tree().znode_count(), "synchronizing a learner");
     // This only freezes the state. It is encoded later, as fast as the learner takes the bytes.
-    let mut state = StreamChunks::new(&core.tree, core.sessions.table.iter());
+    let mut state = StreamChunks::new(core.tree(), core.session_table().iter());
     if mark("a snapshot is checked while it is sent") {
-        state = state.checked_against(core.tree.digest(), core.is_tree_damaged.clone());
+        state = state.checked_against(core.tree().digest(), core.tree_damage_flag().clone());
     }
     let snap = Packet::bare(PacketKind::Snap, zxid).to_bytes();
     let committed = master.last_committed();
@@ -427,6 +427,6 @@ fn admit_sync(link: LinkId, kind: SyncKind, learners: &mut Learners, cx: &mut Co
         SyncKind::Snap => Basic::InflightSnapCount,
     };
     let running_count = cx.steps.master(|out| learners.begin_sync(link, kind, out))?;
-    cx.core.telemetry.metrics.add(metric, running_count as u64);
+    cx.core.metrics().add(metric, running_count as u64);
     Some(())
 }

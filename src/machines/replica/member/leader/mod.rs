@@ -14,7 +14,6 @@ use std::net::IpAddr;
 
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Service, Sizes};
-use ringkeeper_state::writers::Source;
 use ringkeeper_wire::base::{Epoch, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::marks::mark;
@@ -38,7 +37,7 @@ use crate::replica::{EpochFile, PeerEffect};
 /// Answers a client of this leader after its earlier requests, once a quorum confirms that this server still leads.
 pub(super) fn answer_when_confirmed(leader: &mut Leader, origin: Origin, kind: AnswerKind, cx: &mut Context<'_>) {
     let entry = cx.core.answer_entry(origin, kind);
-    cx.core.release_queue.push_unconfirmed(entry);
+    cx.core.release_queue_mut().push_unconfirmed(entry);
     cx.steps.leader(|out| leader.sync_own(out));
 }
 
@@ -47,7 +46,7 @@ impl Member {
     pub(super) fn lead(&mut self, cx: &mut Context<'_>) {
         self.ensemble.commits.on_leading(cx.now.wall);
         let settings = &self.ensemble.settings;
-        let last = cx.core.zxids.proposed;
+        let last = cx.core.proposed();
         // If the data was just restored from a backup, its new zxids should exceed all that the old ensemble used. The
         // backup does not show those, so the first epoch is taken from the wall clock (`restored_epoch.rs`).
         let mut accepted = self.data.epochs.accepted().0;
@@ -65,7 +64,7 @@ impl Member {
             accepted,
             announced: self.epoch_change.announced().map(|epoch| epoch.0),
             current: self.data.epochs.current().0,
-            last: cx.core.storage.durable().expect("nobody votes for a server that has not said what is on its disk"),
+            last: cx.core.durable().expect("nobody votes for a server that has not said what is on its disk"),
             has_oracle: settings.election.has_oracle,
         };
         let backlog_bytes_max = self.ensemble.tuning.backlog_bytes_max;
@@ -79,7 +78,7 @@ impl Member {
         // A handover may have made this member waive its `ringkeeper.leaderPriority`. The priority applies again.
         self.priority.is_waived = false;
         self.clients.expiry = Expiry::default();
-        cx.core.telemetry.proposal_sizes = Sizes::default();
+        cx.core.telemetry_mut().proposal_sizes = Sizes::default();
     }
 
     pub(super) fn on_leader_effect(&mut self, effect: LeaderEffect, cx: &mut Context<'_>) {
@@ -108,9 +107,9 @@ impl Member {
                 }
             }
             // A quorum has confirmed this leader, so the oldest answer of `answer_when_confirmed` may leave.
-            LeaderEffect::Confirmed => cx.core.release_queue.confirm(),
+            LeaderEffect::Confirmed => cx.core.release_queue_mut().confirm(),
             LeaderEffect::AskOracle => cx.out.peer.push(PeerEffect::AskOracle),
-            LeaderEffect::Disloyal => cx.core.telemetry.metrics.count(Counter::QuitLeadingDueToDisloyalVoter),
+            LeaderEffect::Disloyal => cx.core.count(Counter::QuitLeadingDueToDisloyalVoter),
             LeaderEffect::Abdicate { why } => {
                 if leader.was_unattended() {
                     tracing::info!(
@@ -128,16 +127,11 @@ impl Member {
     fn on_established(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         tracing::info!(epoch = epoch.0, "leading: a quorum has this server's data");
         self.priority.on_leading();
-        if cx.core.zxids.proposed == Zxid::ZERO {
+        if cx.core.proposed() == Zxid::ZERO {
             self.await_first_secret(cx.now.mono);
         }
-        let core = &mut cx.core;
         self.clients.leases.touches.begin_term(cx.now.mono);
-        // The timeouts in the session table begin anew (parity SE-15).
-        core.sessions.table.restart(core.sessions.clock.now());
-        core.zxids.proposed = epoch.begin();
-        // Record the author of each transaction from here on, for `ringkeeper history`.
-        core.writers.begin(Source::Ordering, core.zxids.proposed, cx.now.mono);
+        cx.core.begin_leading(epoch, cx.now);
         self.begin_epoch(epoch, cx);
         end_orphaned_sessions(cx);
         self.review_secret(cx);
@@ -195,7 +189,7 @@ impl Member {
             MasterEffect::TellDrained { link } => cx.out.peer.push(PeerEffect::TellDrained { link }),
             MasterEffect::Close { link } => self.close_link(link, cx.out),
             // `Sync` asks to synchronize a joining learner. It is not a client's `sync`.
-            MasterEffect::Sync { link, .. } if cx.core.restore.is_writing() => {
+            MasterEffect::Sync { link, .. } if cx.core.restore_stage().is_writing() => {
                 if let Some(learners) = self.role.learners() {
                     cx.steps.master(|out| learners.drop_link(link, "a backup is being restored", out));
                 }
@@ -281,7 +275,7 @@ impl Master<'_> {
 fn end_orphaned_sessions(cx: &mut Context<'_>) {
     let core = &mut *cx.core;
     let orphans: Vec<SessionId> =
-        core.tree.sessions_with_ephemerals().filter(|owner| !core.sessions.table.contains(*owner)).collect();
+        core.tree().sessions_with_ephemerals().filter(|owner| !core.has_session(*owner)).collect();
     for session in orphans {
         tracing::warn!(code = "RK3204", %session, "deleting the ephemeral znodes of a session that does not exist");
         core.end_session(session, Xid::default(), AnswerKind::Hangup, cx.now);

@@ -28,7 +28,7 @@ pub(crate) fn end_as_leader(
 ) {
     if cx.core.end_for_operator(session, by, end_at, cx.now) {
         // Rule L7: list the session in the next leases, so that the client's member stops serving it.
-        leader.note_expiry_of(session, cx.core.zxids.proposed);
+        leader.note_expiry_of(session, cx.core.proposed());
     }
 }
 
@@ -40,10 +40,10 @@ impl LeadHandler<'_> {
         if wants_new_session {
             return cx.core.connect(connect, cx.now);
         }
-        if cx.core.sessions.is_evicted(session) {
+        if cx.core.is_evicted(session) {
             return cx.core.answer_after_commit(origin, AnswerKind::Hangup); // Rule X3.
         }
-        let is_alive = cx.core.sessions.table.renew(session, cx.core.sessions.clock.now(), timeout_ms);
+        let is_alive = cx.core.renew_session(session, timeout_ms);
         if !is_alive {
             // Tell the client that its session has expired only after a quorum has confirmed this leader. The session's
             // end may not be committed yet. Or this leader may have been replaced, and the session may have been
@@ -53,7 +53,7 @@ impl LeadHandler<'_> {
         cx.core.log_raised_timeout(session, timeout_ms, cx.now);
         // Rule O2: log every move, so that the client's previous member closes its old connection. This includes a
         // client that was last seen here, because it may have used another member under a newer leader since.
-        let comes_from_elsewhere = cx.core.sessions.connection_of(session).is_none();
+        let comes_from_elsewhere = cx.core.connection_of(session).is_none();
         if comes_from_elsewhere || mark("a leader logs every reconnection") {
             cx.core.log_move(session, cx.now);
         }
@@ -68,10 +68,9 @@ impl LeadHandler<'_> {
     /// A learner asks whether the session that its client claims is alive.
     pub(crate) fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        core.telemetry.metrics.count(Counter::RevalidateCount);
+        core.count(Counter::RevalidateCount);
         // Rule X3: a learner that still has the session takes a refusal as a reason to close the connection.
-        let valid = !core.sessions.is_evicted(session)
-            && core.sessions.table.renew(session, core.sessions.clock.now(), timeout_ms);
+        let valid = !core.is_evicted(session) && core.renew_session(session, timeout_ms);
         if valid {
             core.log_raised_timeout(session, timeout_ms, cx.now);
             core.transfer_session(session, Owner::Learner(link));
@@ -82,7 +81,7 @@ impl LeadHandler<'_> {
         // former member.
         Master::Leader(self.leader).send_proposals(cx);
         let answer = Revalidated { session, valid }.packet();
-        let is_raised = cx.core.sessions.last_raise > cx.core.zxids.committed;
+        let is_raised = cx.core.sessions().last_raise > cx.core.committed();
         // A refusal waits until a quorum confirms this leader: the session's end may not be committed yet, and a leader
         // that has been replaced does not know the newest sessions.
         cx.steps.leader(|out| match valid {
@@ -111,8 +110,8 @@ impl LeadHandler<'_> {
         };
         let touches = &mut self.clients.leases.touches;
         // Forget ended sessions. `advance` tracks whether the record is complete, so that expiry may rely on it.
-        touches.sweep(&cx.core.sessions.table, cx.now.mono);
-        touches.advance(&quorum, &cx.core.sessions.table, cx.now.mono);
+        touches.sweep(cx.core.session_table(), cx.now.mono);
+        touches.advance(&quorum, cx.core.session_table(), cx.now.mono);
         self.relay_touches(cx);
         self.clients.leases.on_relayed(cx.now.mono);
     }

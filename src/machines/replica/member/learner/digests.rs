@@ -89,7 +89,7 @@ impl Digests {
         core: &mut Core,
         now: Instant,
     ) -> DigestCheck {
-        let digest = core.tree.digest();
+        let digest = core.tree().digest();
         let Some(leader_digest) = leader_digest.filter(|leader_digest| leader_digest.version == DIGEST_VERSION) else {
             return DigestCheck::LogUnchanged;
         };
@@ -105,13 +105,13 @@ impl Digests {
         if self.is_fuzzy {
             return DigestCheck::LogWithoutDigest;
         }
-        core.telemetry.metrics.count(Counter::DigestMismatchesCount);
+        core.count(Counter::DigestMismatchesCount);
         if !is_confirmed {
             ensemble.trust.level = Trust::Differing;
         }
         if ensemble.leader_ability(learner) == Ability::PlainZab && mark("Apache's digest is advice") {
             if self.mismatch.is_none()
-                && let Some(left_out) = core.telemetry.log_throttle.allow(now)
+                && let Some(left_out) = core.may_log(now)
             {
                 tracing::warn!(
                     code = "RK3201", %zxid, left_out,

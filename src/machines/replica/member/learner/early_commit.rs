@@ -44,9 +44,9 @@ impl FollowHandler<'_> {
             return Ok(());
         }
         let delays = &mut self.following.reply_delays;
-        delays.advance(quorum_point, self.following.learner.reply_delay_us(), cx.core.zxids.committed, cx.now.mono);
-        let undelayed_through = delays.ended_through.max(cx.core.zxids.committed);
-        let delayed = cx.core.release_queue.first_answered_write(undelayed_through, quorum_point);
+        delays.advance(quorum_point, self.following.learner.reply_delay_us(), cx.core.committed(), cx.now.mono);
+        let undelayed_through = delays.ended_through.max(cx.core.committed());
+        let delayed = cx.core.release_queue().first_answered_write(undelayed_through, quorum_point);
         cx.out.wake_at = delayed.and_then(|zxid| delays.end_for(zxid));
         while let Some(zxid) = self.learner_sync.first_uncommitted()
             && zxid <= quorum_point

@@ -159,7 +159,7 @@ impl Following {
         let took_ms = cx.now.mono.millis_since(self.started_at);
         tracing::info!(leader = %self.source(), epoch = epoch.0, took_ms, "following");
         let metric = if settings.observer { Basic::ObserverSyncTime } else { Basic::FollowerSyncTime };
-        cx.core.telemetry.metrics.add(metric, took_ms);
+        cx.core.metrics().add(metric, took_ms);
         self.committed
     }
 
@@ -208,7 +208,7 @@ impl Following {
 
     /// Answers the waiting pings. Does nothing while a list of servers is being written.
     pub(crate) fn answer_pings(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
-        if !cx.core.storage.awaits_server_list_write() {
+        if !cx.core.awaits_server_list_write() {
             for zxid in std::mem::take(&mut self.unanswered_pings) {
                 self.pong(zxid, settings, cx);
             }
@@ -242,7 +242,7 @@ impl Following {
             let view = settings.view.clone();
             let mut limits = settings.observer_limits();
             limits.backlog_bytes_max = limits.backlog_bytes_max.min(ensemble.tuning.backlog_bytes_max);
-            let mut master = ObserverMaster::new(view, limits, self.epoch().0, cx.core.zxids.committed, cx.now.mono);
+            let mut master = ObserverMaster::new(view, limits, self.epoch().0, cx.core.committed(), cx.now.mono);
             master.learners_mut().set_identity(ensemble.identity());
             self.master = Some(Box::new(master));
         }

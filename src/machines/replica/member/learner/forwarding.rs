@@ -107,7 +107,7 @@ impl FollowHandler<'_> {
     /// link, this link becomes the owner.
     #[inline]
     fn claim_for_observer(&self, session: SessionId, link: LinkId, core: &mut Core) -> bool {
-        if core.sessions.table.owner(session).is_none_or(|owner| owner == Owner::Learner(link)) {
+        if core.session_table().owner(session).is_none_or(|owner| owner == Owner::Learner(link)) {
             return true;
         }
         let Some(observers) = self.following.observers() else { return false };
@@ -128,10 +128,8 @@ impl FollowHandler<'_> {
         let Some(Entry { id, state, request: Request::Write(write, refusal), .. }) =
             self.clients.requests.take_write(session, cxid)
         else {
-            core.writers.on_proposed(session, zxid, None, &core.settings.rules.auth);
-            // Ignore errors: Apache's fuzzy snapshot may contain the transaction already. The caller's digest check
-            // detects real divergence.
-            let _ = core.tree.apply(header, txn, changes);
+            core.note_author(session, zxid, None);
+            core.apply_proposal(header, txn, changes);
             return None;
         };
         let id = *id;
@@ -150,16 +148,16 @@ impl FollowHandler<'_> {
         let is_close = matches!(txn, Txn::CloseSession { .. }) && mark("any connection may close its session");
         let may_be_other_request = may_be_from_a_server || may_have_moved || is_close || are_moves_unlogged();
         let is_own = !may_be_other_request || may_have_caused(write.op, &write.body, txn);
-        core.writers.on_proposed(session, zxid, is_own.then_some(&write.ids), &core.settings.rules.auth);
+        core.note_author(session, zxid, is_own.then_some(&write.ids));
         if !is_own {
-            let _ = core.tree.apply(header, txn, changes);
+            core.apply_proposal(header, txn, changes);
             *state = State::Done;
             // The outcome of the write can no longer be determined, so close its connection.
             return if is_upgrade { None } else { Some(Answer { to, kind: AnswerKind::Hangup }) };
         }
         let mut answer = Answer { to, kind: apply_own_write(write, *refusal, header, txn, changes, core) };
-        if core.settings.audits && !is_barrier(to) {
-            core.release_queue.queue_for_audit(write, zxid, &answer);
+        if core.settings().audits && !is_barrier(to) {
+            core.release_queue_mut().queue_for_audit(write, zxid, &answer);
         }
         // Only a `Proposed` write is submitted again if its transaction is truncated (rule O6).
         let is_repeatable = matches!(answer.kind, AnswerKind::Reply { .. }) || is_upgrade;
@@ -213,9 +211,11 @@ impl FollowHandler<'_> {
 
     /// The leader has answered the oldest `sync`.
     pub(crate) fn on_synced(&mut self, after: Zxid, cx: &mut Context<'_>) {
-        let must_wait = after > cx.core.zxids.committed && mark("a sync waits for the proposals before it");
+        let must_wait = after > cx.core.committed() && mark("a sync waits for the proposals before it");
         match self.clients.requests.take_sync(if must_wait { State::Proposed(after) } else { State::Done }) {
-            Some(Request::Sync(sync)) if must_wait => cx.core.release_queue.answer_after(after, sync_answer(sync)),
+            Some(Request::Sync(sync)) if must_wait => {
+                cx.core.release_queue_mut().answer_after(after, sync_answer(sync))
+            }
             Some(Request::Sync(sync)) => cx.core.answer_now(sync.origin, sync_answer(sync).kind, cx.out),
             Some(Request::ObserverSync(link)) => {
                 if let Some(master) = self.following.master() {
@@ -230,8 +230,8 @@ impl FollowHandler<'_> {
 /// Whether the transaction shows how far the leader has read this member's requests. False if the transaction is a
 /// move, or if `connection` has lost its session.
 fn is_of_connection(header: &TxnHeader, connection: Origin, core: &Core) -> bool {
-    let has_lost_session = core.sessions.table.contains(header.session)
-        && core.sessions.connection_of(header.session) != Some(connection)
+    let has_lost_session = core.has_session(header.session)
+        && core.connection_of(header.session) != Some(connection)
         && mark("the write of a former connection answers no sync");
     header.cxid != MOVE_XID && !has_lost_session
 }
@@ -255,12 +255,12 @@ fn apply_own_write(
             error => reply(Some(error.unwrap_or(ErrorCode::RuntimeInconsistency)), Body::Refused(write.body.clone())),
         },
         Txn::CreateSession { .. } if write.op == OpCode::CreateSession => {
-            let _ = core.tree.apply(header, txn, changes);
+            core.apply_proposal(header, txn, changes);
             AnswerKind::Granted { session: header.session, timeout_ms: create_session_timeout_ms(write) }
         }
         Txn::Multi(ops) => reply(None, core.apply_multi(header, ops, refusal, changes)),
         txn => {
-            let _ = core.tree.apply(header, txn, changes);
+            core.apply_proposal(header, txn, changes);
             reply(None, core.reply_body(write.op, changes))
         }
     }

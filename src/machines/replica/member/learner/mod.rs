@@ -48,9 +48,9 @@ use crate::replica::EpochFile;
 impl FollowHandler<'_> {
     fn on_diff(&mut self, text: &[u8], cx: &mut Context<'_>) -> Result<(), RoleExit> {
         self.check_diff(text, cx)?;
-        tracing::info!(mode = "Diff", after = %cx.core.zxids.proposed, "synchronizing");
-        self.following.continue_from(cx.core.zxids.proposed);
-        self.following.on_committed_by_leader(cx.core.zxids.proposed);
+        tracing::info!(mode = "Diff", after = %cx.core.proposed(), "synchronizing");
+        self.following.continue_from(cx.core.proposed());
+        self.following.on_committed_by_leader(cx.core.proposed());
         Ok(())
     }
 
@@ -95,7 +95,7 @@ impl Member {
         let summary = Summary {
             accepted: self.data.epochs.accepted().0,
             current: self.data.epochs.current().0,
-            last: if has_votable_data { cx.core.zxids.proposed } else { Zxid::NONE },
+            last: if has_votable_data { cx.core.proposed() } else { Zxid::NONE },
             // Ask for a snapshot if TRUNC or DIFF has failed before, or if the digests keep differing.
             cannot_cut: self.ensemble.connector.take_snapshot_request(),
             config_version: settings.view.version,
@@ -160,7 +160,7 @@ impl Member {
 
             // Broadcast.
             LearnerEffect::Proposal { zxid, record } => {
-                cx.core.telemetry.metrics.count(Counter::LearnerProposalReceivedCount);
+                cx.core.count(Counter::LearnerProposalReceivedCount);
                 // If the proposal makes a local session global, that session's waiting reconnections can continue.
                 if let Some(upgraded) = handler.on_proposal(zxid, record, cx)? {
                     self.resume_handshakes(upgraded, cx);
@@ -272,19 +272,19 @@ impl FollowHandler<'_> {
         let committed = self.following.on_up_to_date(epoch, &self.ensemble.settings, cx);
         self.following.digests.on_up_to_date();
         self.learner_sync.commit_through(epoch, committed);
-        cx.core.zxids.committed = cx.core.zxids.committed.max(committed);
+        cx.core.commit(cx.core.committed().max(committed));
         // Start recording who made each transaction, for `ringkeeper history`. This server knows that only for its own
         // clients, until the leader starts to send the other authors.
-        cx.core.writers.begin(Source::OwnClients, cx.core.zxids.proposed, cx.now.mono);
+        cx.core.begin_writer_notes(Source::OwnClients, cx.now.mono);
     }
 
     fn on_ping(&mut self, zxid: Zxid, cx: &mut Context<'_>) {
         // `sweep` drops the recorded touches of sessions that are not in the session table. But pings and touches can
         // overtake queued proposals, so a session's createSession may still be on its way. A follower skips the sweep
         // if the ping's zxid shows that proposals are missing.
-        let has_overtaken_proposals = zxid > cx.core.zxids.proposed.max(cx.core.zxids.committed);
+        let has_overtaken_proposals = zxid > cx.core.proposed().max(cx.core.committed());
         if self.ensemble.settings.observer || !has_overtaken_proposals {
-            self.clients.leases.touches.sweep(&cx.core.sessions.table, cx.now.mono);
+            self.clients.leases.touches.sweep(cx.core.session_table(), cx.now.mono);
         }
         self.following.suspicion.end();
         if self.following.learner.leader_ability() > Ability::PlainZab {

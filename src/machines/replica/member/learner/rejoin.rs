@@ -27,10 +27,10 @@ impl FollowHandler<'_> {
     /// otherwise.
     pub(crate) fn on_truncate(&mut self, truncate_zxid: Zxid, cx: &mut Context<'_>) {
         let epoch = self.following.epoch();
-        let last_zxid = cx.core.zxids.proposed;
+        let last_zxid = cx.core.proposed();
         // Rule C4: with early commits, this follower may have committed more than the leader, and keeps
         // those commits.
-        let has_committed_early = cx.core.zxids.committed > truncate_zxid.max(epoch.begin());
+        let has_committed_early = cx.core.committed() > truncate_zxid.max(epoch.begin());
         let holds_clients = self.clients.grace_period.as_ref().is_some_and(|grace| grace.leads_to(epoch));
         let will_be_repeated = Epoch::of(last_zxid) == epoch && truncate_zxid < last_zxid;
         let may_keep_commits = || !has_committed_early || mark("a returning follower keeps its early commits");
@@ -46,7 +46,7 @@ impl FollowHandler<'_> {
             return self.truncate_after(truncate_zxid, cx);
         }
         tracing::info!(mode = "Diff", after = %last_zxid, committed = %truncate_zxid, "synchronizing");
-        let committed = if has_committed_early { cx.core.zxids.committed } else { truncate_zxid };
+        let committed = if has_committed_early { cx.core.committed() } else { truncate_zxid };
         self.following.rejoin = Some(Rejoin { committed, resent_proposals: VecDeque::new() });
         self.following.continue_from(committed);
         cx.steps.learner(|out| self.following.learner.on_truncated(cx.now.mono, out));
@@ -59,7 +59,7 @@ impl FollowHandler<'_> {
         if zxid > rejoin.committed {
             rejoin.resent_proposals.push_back((zxid, record));
         }
-        if zxid == cx.core.zxids.proposed {
+        if zxid == cx.core.proposed() {
             // All proposals have been repeated. They wait for their COMMIT again.
             self.learner_sync.mark_uncommitted_again(rejoin.committed, rejoin.resent_proposals);
         } else {

@@ -6,7 +6,6 @@
 
 use ringkeeper_wire::base::Epoch;
 
-use crate::replica::core::LineageState;
 use crate::replica::member::Member;
 use crate::replica::member::election::diagnostics::Diagnostics;
 use crate::replica::member::ensemble::Ensemble;
@@ -73,7 +72,7 @@ impl Member {
             // `Below` discards what an unfinished synchronization has logged. That must wait for the journal write in
             // progress. So drop the reloaded state; memory and disk still agree (`Same`).
             // `DataState::reconcile_with_disk` requests the reload again when the disk is idle.
-            Reload::Below(_) if !cx.core.storage.journal.is_idle() => cx.core.storage.lineage = LineageState::Same,
+            Reload::Below(_) if !cx.core.journal().is_idle() => cx.core.cancel_reload(),
             // Go back to the state before the unfinished synchronization, and write it as a new snapshot.
             Reload::Below(_) => match state {
                 Ok(state) => {
@@ -94,7 +93,7 @@ impl Member {
                     );
                     // Keep the state in memory, and give up the vote. This server then reports that it has no data, so
                     // the leader sends a snapshot.
-                    cx.core.storage.lineage = LineageState::Same;
+                    cx.core.cancel_reload();
                     self.data.may_vote = false;
                 }
             },
@@ -117,7 +116,7 @@ impl Member {
     fn on_truncation_failed(&mut self, why: &str, cx: &mut Context<'_>) {
         tracing::error!(code = "RK3203", %why, "cannot truncate the journal at the leader's zxid; requesting a snapshot");
         // Treat memory as different from the disk, so that the state is reloaded before the next role.
-        cx.core.storage.lineage = LineageState::Unwritten;
+        cx.core.on_state_unwritten();
         // The disk is unchanged, so this server keeps its vote. It returns to the same leader without an election,
         // because that leader may need it for a quorum.
         if let Role::Following(_) = self.role {
@@ -148,7 +147,7 @@ impl Member {
             return self.seek_leader_when_disk_idle(cx); // The leader is gone meanwhile.
         };
         following.sync.on_replacement_durable();
-        let durable = cx.core.storage.durable().expect("a batch of it has just landed");
+        let durable = cx.core.durable().expect("a batch of it has just landed");
         // Let the Zab learner go on to acknowledge NEWLEADER.
         cx.steps.learner(|out| following.learner.on_settled(&durable, cx.now.mono, out));
     }
@@ -157,8 +156,8 @@ impl Member {
 /// The core's state has been replaced. Resets all that the member and the shards have derived from the old one.
 pub(crate) fn reset_derived_state(ensemble: &mut Ensemble, learner_sync: &mut LearnerSync, cx: &mut Context<'_>) {
     ensemble.voting.on_tree_replaced();
-    cx.core.tree.checkpoint(cx.core.zxids.proposed);
+    cx.core.checkpoint();
     ensemble.load_pending_view(cx.core, cx.now, cx.out);
-    learner_sync.restart(cx.core.zxids.proposed);
+    learner_sync.restart(cx.core.proposed());
     cx.core.reset_shards(cx.out);
 }

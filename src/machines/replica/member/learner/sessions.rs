@@ -30,32 +30,22 @@ impl FollowHandler<'_> {
     ) {
         let session = header.session;
         let core = &mut *cx.core;
-        // Both calls keep this server from issuing the same session id again.
-        if self.following.is_up_to_date() {
-            // The session is new. If its id is in this server's range but was not issued here, another server is using
-            // the same range. `note_new` checks for that too.
-            core.sessions.ids.note_new(session);
-        } else {
-            // The session comes from a synchronization. This server may have issued the id itself before it lost its
-            // disk, so the id is no sign of a shared range.
-            core.sessions.ids.note(session);
-        }
-        core.save_session_for_undo(header.zxid, session);
-        core.sessions.table.open(session, timeout_ms, core.sessions.clock.at(cx.now.mono));
+        // A session from a synchronization is not new. This server may have issued its id before it lost its disk.
+        core.note_session_id(session, self.following.is_up_to_date());
+        core.add_leaders_session(header.zxid, session, timeout_ms, cx.now);
         if let Some(answer) = answer {
-            core.sessions.table.set_owner(session, Some(Owner::Conn(answer.to)));
+            core.set_owner(session, Some(Owner::Conn(answer.to)));
         }
         // As observer master: the session belongs to the observer that has requested it.
         if let Some(observer) = self.following.take_session_requester(session) {
-            core.sessions.table.set_owner(session, Some(Owner::Learner(observer)));
+            core.set_owner(session, Some(Owner::Learner(observer)));
         }
     }
 
     /// A closeSession has come. Returns the hang-up for the session's connection, if that is here.
     pub(crate) fn on_session_closed(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
         let session = header.session;
-        core.save_session_for_undo(header.zxid, session);
-        let connection = core.sessions.close(session);
+        let connection = core.remove_session(header.zxid, session);
         self.clients.requests.forget_writes(session);
         self.clients.moves.forget(session);
         connection.map(hang_up)
@@ -65,7 +55,7 @@ impl FollowHandler<'_> {
     /// server. Later transactions belong to the new connection, which may use the same xids.
     pub(crate) fn on_session_moved(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
         // A leader that knows of no eviction has let the client return. Otherwise the eviction follows this move.
-        core.sessions.evicted.remove(&header.session);
+        core.forget_eviction(header.session);
         self.clients.requests.for_handshakes(header.session, |handshake| {
             handshake.move_count = handshake.move_count.saturating_add(1);
             handshake.last_move = header.zxid;
@@ -81,7 +71,7 @@ impl FollowHandler<'_> {
     pub(crate) fn on_connect(&mut self, connect: &Connect, cx: &mut Context<'_>) {
         let wants_new_session = connect.session == SessionId::NONE;
         let request = if wants_new_session {
-            create_session_request(cx.core.sessions.new_id(), connect.timeout_ms, connect.origin)
+            create_session_request(cx.core.new_session_id(), connect.timeout_ms, connect.origin)
         } else {
             Requester::Client(connect.origin).handshake(connect.session, connect.timeout_ms)
         };
@@ -99,19 +89,19 @@ impl FollowHandler<'_> {
         let answer_has_last_move = || self.following.learner.is_own_move(last_move) && mark("an answer names its move");
         let is_newest = move_count == 1 || answer_has_last_move();
         let core = &mut *cx.core;
-        let is_known_here = core.sessions.table.contains(session);
+        let is_known_here = core.has_session(session);
         match requester {
             Requester::Client(origin) if valid && is_known_here => {
                 // Rule T2: an Apache leader logs no raised timeout.
-                let timeout_ms = core.sessions.table.timeout_ms(session).map_or(timeout_ms, |ms| ms.min(timeout_ms));
+                let timeout_ms = core.session_table().timeout_ms(session).map_or(timeout_ms, |ms| ms.min(timeout_ms));
                 core.transfer_session(session, Owner::Conn(origin));
-                core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms);
+                core.touch_session(session, timeout_ms);
                 // Rule O4: a connection reads only once its move is committed, so the reply waits for that. An Apache
                 // leader logs no move. Then the reply waits for all proposals, any of which may be a write of the
                 // session.
                 let is_move_logged = last_move != Zxid::ZERO;
-                let awaited_zxid = if is_move_logged { last_move } else { core.zxids.proposed };
-                if awaited_zxid > core.zxids.committed {
+                let awaited_zxid = if is_move_logged { last_move } else { core.proposed() };
+                if awaited_zxid > core.committed() {
                     core.answer_after_commit(origin, AnswerKind::Granted { session, timeout_ms });
                     self.clients.grants.on_queued(origin, cx);
                 } else {

@@ -34,7 +34,7 @@ impl Synchronization {
     /// SNAP: the leader's state at `zxid` follows as a stream.
     pub(crate) fn await_snapshot(&mut self, zxid: Zxid, core: &Core) {
         tracing::info!(mode = "Snap", %zxid, "synchronizing");
-        let reader = StreamReader::new(core.tree.rules(), RECORD_BYTES_MAX);
+        let reader = StreamReader::new(core.tree().rules(), RECORD_BYTES_MAX);
         self.snapshot = Some((zxid, Box::new(reader)));
     }
 
@@ -72,11 +72,11 @@ impl Synchronization {
         let ends_before_own_log = snapshot.zxid < compared && compared.counter() > 0 && !ensemble.commits.yields();
         // Without an identity or a common znode, nothing shows that the two trees are related.
         let is_unrelated = !voting.credentials.is_agreed()
-            && core.tree.has_users_znodes()
-            && !snapshot.tree.shares_users_znodes_with(&core.tree);
+            && core.tree().has_users_znodes()
+            && !snapshot.tree.shares_users_znodes_with(core.tree());
         let is_released = ensemble.commits.is_released();
         let may_lack_writes = is_contradicted || has_digest_differed || ends_before_own_log || is_unrelated;
-        self.replaces_data = core.zxids.proposed > Zxid::ZERO;
+        self.replaces_data = core.proposed() > Zxid::ZERO;
         self.keeps_old_files = self.replaces_data && (may_lack_writes || is_released);
         // If the old data does not fit the snapshot, it may be from another ensemble. An agreed ensemble identity rules
         // that out, because members with different identities refuse each other.
@@ -96,7 +96,7 @@ impl Synchronization {
     }
 
     pub(crate) fn on_new_leader(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {
-        self.last_zxid_before_newleader = cx.core.storage.journal.last_appended();
+        self.last_zxid_before_newleader = cx.core.journal().last_appended();
         self.persist_then_ack(learner, cx);
     }
 
@@ -105,18 +105,20 @@ impl Synchronization {
     pub(crate) fn persist_then_ack(&self, learner: &mut Learner, cx: &mut Context<'_>) {
         let Context { core, now, out, steps } = cx;
         // A new list of servers must be durable before the acknowledgement, like the data.
-        if !learner.is_settling() || core.storage.awaits_server_list_write() {
+        if !learner.is_settling() || core.awaits_server_list_write() {
             return;
         }
-        match core.storage.durable() {
-            Some(durable) if core.storage.has_durable_batch && durable.through() >= self.last_zxid_before_newleader => {
+        match core.durable() {
+            Some(durable)
+                if core.storage().has_durable_batch && durable.through() >= self.last_zxid_before_newleader =>
+            {
                 steps.learner(|out| learner.on_settled(&durable, now.mono, out));
             }
             // The state is only in memory. It is written as a snapshot, and then `Member::on_replacement_durable`
             // acknowledges. The old journal must be idle first, or its last write would land in the new one.
-            None if matches!(core.storage.lineage, LineageState::Unwritten) && core.storage.journal.is_idle() => {
+            None if matches!(core.storage().lineage, LineageState::Unwritten) && core.journal().is_idle() => {
                 if self.keeps_old_files {
-                    core.storage.set_old_files_aside(out);
+                    core.storage().set_old_files_aside(out);
                 }
                 match self.drops_history {
                     true => core.disk().replace_on_disk(learner.epoch(), *now, out),

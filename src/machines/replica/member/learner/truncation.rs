@@ -17,30 +17,30 @@ impl FollowHandler<'_> {
             code = "RK3202",
             mode = "Trunc",
             to = %to,
-            from = %core.zxids.proposed,
+            from = %core.proposed(),
             "synchronizing: truncating uncommitted transactions"
         );
-        if to == core.storage.journal.last_durable() && to == core.zxids.proposed {
+        if to == core.journal().last_durable() && to == core.proposed() {
             // There is nothing to drop.
             return self.finish_truncation(cx);
         }
         let is_undone_in_memory = core.return_to(to, cx.out);
         if !is_undone_in_memory {
             // The proposals were loaded from disk when the process started, so they have no undo record.
-            return core.storage.request_reload(Reload::Through(to), &core.settings, cx.out);
+            return core.request_reload(Reload::Through(to), cx.out);
         }
-        // Answers wait in `core.release_queue` under the zxid that must commit first. Drop those above `to`, with one
+        // Answers wait in the release queue under the zxid that must commit first. Drop those above `to`, with one
         // exception. After an epoch without writes, `committed` is that epoch's start, such as 0x500000000, while `to`
         // is the last real transaction, such as 0x400000007. Answers up to `committed` stay valid.
-        let last_kept_zxid = to.max(core.zxids.committed);
-        let dropped_answers = core.release_queue.truncate_after(last_kept_zxid);
+        let last_kept_zxid = to.max(core.committed());
+        let dropped_answers = core.release_queue_mut().truncate_after(last_kept_zxid);
         let mut to_disconnect = self.clients.requests.on_truncated(last_kept_zxid, dropped_answers);
         // Undo the changes to the session table. This returns the sessions connected here whose createSession was
         // dropped, unless they are in `to_disconnect` already.
         let uncreated_sessions = core.truncate_sessions(&to_disconnect);
         for truncated in uncreated_sessions {
             // A local session that was becoming global can ask again. Any other client has lost its session.
-            let was_local = self.ensemble.settings.local_sessions && core.sessions.ids.has_given(truncated.session);
+            let was_local = self.ensemble.settings.local_sessions && core.sessions().ids.has_given(truncated.session);
             if was_local && mark("a truncated upgrade is repeated") {
                 self.clients.repeat_upgrade(&truncated, core);
             } else {
@@ -61,8 +61,7 @@ impl FollowHandler<'_> {
     /// Starts to cut the journal back to the truncated tree. `finish_truncation` is called when the disk has done that.
     /// If the journal cannot be cut, the learner continues at once, and writes its state as a snapshot at NEWLEADER.
     pub(crate) fn truncate_journal(&mut self, cx: &mut Context<'_>) {
-        let is_rewinding = self.ensemble.settings.writes_journal()
-            && cx.core.storage.begin_rewind(cx.core.zxids.proposed, self.following.epoch());
+        let is_rewinding = self.ensemble.settings.writes_journal() && cx.core.begin_rewind(self.following.epoch());
         if !is_rewinding {
             self.finish_truncation(cx);
         }
@@ -70,8 +69,8 @@ impl FollowHandler<'_> {
 
     /// The learner continues with the packets after TRUNC.
     pub(crate) fn finish_truncation(&mut self, cx: &mut Context<'_>) {
-        if !cx.core.storage.failed {
-            self.following.continue_from(cx.core.zxids.proposed);
+        if !cx.core.has_disk_failed() {
+            self.following.continue_from(cx.core.proposed());
             cx.steps.learner(|out| self.following.learner.on_truncated(cx.now.mono, out));
         }
     }

@@ -179,8 +179,8 @@ impl Membership {
     pub(crate) fn queue_view_for_shards(&self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         if settings.reconfig.is_some() {
             let changes = self.write_view_to_tree(settings, cx.core, cx.now);
-            let zxid = cx.core.zxids.proposed.max(cx.core.zxids.committed);
-            cx.core.release_queue.push(Entry { zxid, changes, answer: None });
+            let zxid = cx.core.proposed().max(cx.core.committed());
+            cx.core.release_queue_mut().push(Entry { zxid, changes, answer: None });
         }
     }
 
@@ -195,15 +195,13 @@ impl Membership {
         }
         let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid(active.version), time: now.wall };
         let set = Txn::Reconfig { path: path::CONFIG.into(), data: Some(text.as_bytes().into()), version: -1 };
-        if let Err(error) = core.tree.apply(&header, &set, &mut changes) {
+        if let Err(error) = core.apply_unlogged(&header, &set, &mut changes) {
             tracing::warn!(
                 code = "RK3205",
                 error = error.code(),
                 "/zookeeper/config is missing: clients cannot read the member list"
             );
         }
-        // Truncating a later transaction must not take this edit back.
-        core.tree.extend_checkpoint();
         changes
     }
 
@@ -240,13 +238,13 @@ impl Membership {
             {
                 return Err(BadReconfig::FirstTlsPort(older));
             }
-            if core.zxids.proposed.0 < active.version {
+            if core.proposed().0 < active.version {
                 return Err(BadReconfig::ListAheadOfData);
             }
-            Ok(View { version: core.zxids.proposed.next().0, ..next })
+            Ok(View { version: core.proposed().next().0, ..next })
         });
         next.map_err(|why| {
-            if let Some(left_out) = core.telemetry.log_throttle.allow(cx.now.mono) {
+            if let Some(left_out) = core.may_log(cx.now.mono) {
                 tracing::info!(
                     session = %submit.session,
                     why = format!("{why:.200}"),
@@ -278,7 +276,7 @@ impl Membership {
     /// Lets a `reconfig` wait until `next` has a quorum. Returns false if it cannot wait.
     pub(crate) fn park(&mut self, submit: &Submit, next: View, epoch: Epoch, cx: &Context<'_>) -> bool {
         // A local session cannot wait, because the leader would not notice if it reconnected.
-        let Some(timeout_ms) = cx.core.sessions.table.live_timeout_ms(submit.session) else { return false };
+        let Some(timeout_ms) = cx.core.session_table().live_timeout_ms(submit.session) else { return false };
         if self.parked.is_some() {
             return false;
         }
@@ -346,7 +344,7 @@ fn offered(settings: &EnsembleSettings) -> Option<&Arc<View>> {
 /// Has the driver store the active and the offered list. The journal waits until they are durable.
 fn write_lists(settings: &EnsembleSettings, cx: &mut Context<'_>) {
     let views = Views { active: settings.view.clone(), next: offered(settings).cloned() };
-    cx.core.storage.pending_server_list_writes += 1;
+    cx.core.on_server_list_write();
     cx.out.peer.push(PeerEffect::WriteLists(Box::new(Lists { views, own: settings.own().clone() })));
 }
 
@@ -375,7 +373,7 @@ fn is_foreign_list(in_tree: &View, settings: &EnsembleSettings) -> bool {
 /// The list in `/zookeeper/config`. A reconfig and [`Membership::write_view_to_tree`] leave the znode's version at -1.
 /// Any other version comes from a `setData`, whose data is ignored.
 fn view_in_tree(core: &Core) -> Option<View> {
-    let node = core.tree.get(path::CONFIG).filter(|node| node.znode().version() == -1)?;
+    let node = core.tree().get(path::CONFIG).filter(|node| node.znode().version() == -1)?;
     View::parse(str::from_utf8(node.data()?).ok()?).ok()
 }
 

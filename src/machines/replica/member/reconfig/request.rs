@@ -39,7 +39,7 @@ impl LeadHandler<'_> {
         cx: &mut Context<'_>,
     ) -> Result<View, ErrorCode> {
         let ensemble = &*self.ensemble;
-        let apache = ensemble.possible_apache(self.leader, self.shared_secret, &cx.core.tree);
+        let apache = ensemble.possible_apache(self.leader, self.shared_secret, cx.core.tree());
         let older = apache.or_else(|| self.leader.dropping_tls_ports());
         ensemble.membership.requested_view(submit, request, older, &ensemble.voting, &ensemble.settings, cx)
     }
@@ -97,10 +97,10 @@ impl LeadHandler<'_> {
     /// Orders or refuses a request that was parked.
     fn unpark(&mut self, parked: ParkedReconfig, is_epoch_ending: bool, cx: &mut Context<'_>) {
         let submit = parked.submit;
-        if parked.epoch != Epoch(self.leader.epoch()) || cx.core.storage.failed {
+        if parked.epoch != Epoch(self.leader.epoch()) || cx.core.has_disk_failed() {
             return; // Its client was disconnected.
         }
-        let sessions = &cx.core.sessions.table;
+        let sessions = cx.core.session_table();
         if !sessions.contains(submit.session) || sessions.is_closing(submit.session) {
             // The session has ended meanwhile. A learner still expects one transaction for each request that it has
             // forwarded, so log an error for it.
