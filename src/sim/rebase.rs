@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ringkeeper_machines::replica::{
-    self, BootError, BootMedia, Effects, Replica, SnapshotSettings, State, Stretch, StretchNews, StretchOrder, boot,
+    self, BootError, BootMedia, Effects, JournalRange, RangeNews, Replica, SnapshotSettings, State, StretchOrder, boot,
 };
 use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_state::mail::{AnswerKind, Connect, Submit, ToReplica, ToShard};
@@ -447,28 +447,34 @@ fn the_state_at_a_zxid_is_exact_or_an_error() {
 
 /// The transactions that a learner whose last zxid is `after` would get from this disk; `None` if it would get a
 /// snapshot.
-fn stretch(disk: &Disk, after: i64, through: i64, bytes_max: u64) -> Option<Vec<i64>> {
+fn range(disk: &Disk, after: i64, through: i64, bytes_max: u64) -> Option<Vec<i64>> {
     let media = Media(disk);
     let newest = *disk.snapshot_zxids().iter().max().unwrap();
     let journal = ringkeeper_state::snapshot::read_head(media.read_snapshot(newest).unwrap()).unwrap().journal;
     let link = ringkeeper_wire::base::LinkId(1);
     let segments = disk.segment_ids();
-    let mut stretch =
-        Stretch::new(StretchOrder { link, journal, segments, after: Zxid(after), through: Zxid(through), bytes_max });
+    let mut range = JournalRange::new(StretchOrder {
+        link,
+        journal,
+        segments,
+        after: Zxid(after),
+        through: Zxid(through),
+        bytes_max,
+    });
     let mut bytes = Vec::new();
     loop {
-        match stretch.step(&media) {
-            Some(StretchNews::Proven { .. }) => stretch.read_on(),
-            Some(StretchNews::Chunk { bytes: chunk, is_last, .. }) => {
+        match range.step(&media) {
+            Some(RangeNews::Proven { .. }) => range.read_on(),
+            Some(RangeNews::Chunk { bytes: chunk, is_last, .. }) => {
                 bytes.extend_from_slice(&chunk);
                 match is_last {
                     true => break,
-                    false => stretch.read_on(),
+                    false => range.read_on(),
                 }
             }
-            Some(StretchNews::Refused { .. }) => return None,
-            Some(StretchNews::Broken { why, .. }) => panic!("{why}"),
-            None => assert!(stretch.is_busy()),
+            Some(RangeNews::Refused { .. }) => return None,
+            Some(RangeNews::Broken { why, .. }) => panic!("{why}"),
+            None => assert!(range.is_busy()),
         }
     }
     let mut found = Vec::new();
@@ -489,7 +495,7 @@ fn stretch(disk: &Disk, after: i64, through: i64, bytes_max: u64) -> Option<Vec<
 #[test]
 fn records_are_handed_out_only_without_a_gap() {
     let rig = lineage("old", 12);
-    let old = |after, through, bytes_max| stretch(&rig.disk, after, through, bytes_max);
+    let old = |after, through, bytes_max| range(&rig.disk, after, through, bytes_max);
     assert_eq!(old(1, 13, 1 << 30), Some((2..=13).collect()));
     assert_eq!(old(5, 9, 1 << 30), Some(vec![6, 7, 8, 9]));
     assert_eq!(old(9, 9, 0), Some(vec![]));
@@ -501,8 +507,8 @@ fn records_are_handed_out_only_without_a_gap() {
     replaced.run_until_idle();
     replaced.rebase(rig.state_at(8));
     replaced.run_until_idle();
-    assert_eq!(stretch(&replaced.disk, 7, 8, 1 << 20), None, "of a lineage that was replaced");
-    assert_eq!(stretch(&replaced.disk, 8, 8, 1 << 20), Some(vec![]), "where this one begins");
+    assert_eq!(range(&replaced.disk, 7, 8, 1 << 20), None, "of a lineage that was replaced");
+    assert_eq!(range(&replaced.disk, 8, 8, 1 << 20), Some(vec![]), "where this one begins");
 }
 
 /// A member with a damaged journal starts empty, and stays damaged after a cancelled rebase. A completed rebase repairs
