@@ -216,7 +216,8 @@ impl LeadHandler<'_> {
     fn order_own(&mut self, submit: Submit, cx: &mut Context<'_>) {
         let queue_position = cx.core.release_queue().next_position();
         let is_sync = self.order(&submit, cx);
-        let is_answer_queued = cx.core.release_queue().next_position() > queue_position; // Not for a waiting `reconfig`.
+        // A waiting `reconfig` has no answer yet.
+        let is_answer_queued = cx.core.release_queue().next_position() > queue_position;
         if is_answer_queued {
             let request = if is_sync { Request::Sync(submit) } else { Request::Write(submit, None) };
             self.clients.requests.push(request, State::Ordered(cx.core.proposed(), queue_position));
