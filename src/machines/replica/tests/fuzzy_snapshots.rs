@@ -18,14 +18,14 @@ fn listed_writes(sent: fn(i64) -> Option<i64>) -> Vec<i64> {
         let header = TxnHeader { session: SessionId(1), cxid: Xid(1), zxid, time: WallMs(0) };
         let (kind, path) = (CreateKind::Plain { two: false, ephemeral: false }, format!("/{counter}").into());
         let create = Txn::Create { kind, path, data: None, acl: vec![].into(), parent_cversion: counter as i32 };
-        leader.tree.apply(&header, &create, &mut Changes::new()).unwrap();
-        digests.push((zxid, leader.tree.digest()));
-        let digest = sent(leader.tree.digest()).map(|tree| TxnDigest { version: DIGEST_VERSION, tree });
+        leader.apply_unlogged(&header, &create, &mut Changes::new()).unwrap();
+        digests.push((zxid, leader.tree().digest()));
+        let digest = sent(leader.tree().digest()).map(|tree| TxnDigest { version: DIGEST_VERSION, tree });
         let mut bytes = Vec::new();
         txn::encode(&mut bytes, &header, &create, digest);
         proposals.push(Packet::with(PacketKind::Proposal, zxid, bytes.into()));
         if counter == 130 {
-            snapshot.extend(StreamChunks::new(&leader.tree, leader.sessions.table.iter()));
+            snapshot.extend(StreamChunks::new(leader.tree(), leader.session_table().iter()));
         }
     }
     let mut rig = Rig::new(member());

@@ -400,8 +400,8 @@ fn a_create_session_in_the_log_ends_the_local_life_of_its_session() {
     let client = members.client(FOLLOWER, 1, 1000);
     let now = members.now();
     let leader = &mut members.replicas[LEADER];
-    let now = leader.core.expiry_clock().now();
-    leader.core.session_table_mut().open(client.1, 1000, now);
+    let opened_at = leader.core.expiry_clock().now();
+    leader.core.session_table_mut().open(client.1, 1000, opened_at);
     let (zxid, changes) = leader.core.propose(client.1, Default::default(), &Admitted::create_session(1000), now);
     leader.core.release_queue_mut().push(Entry { zxid, changes, answer: None });
     members.run(100);
