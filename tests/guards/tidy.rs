@@ -47,7 +47,7 @@ fn table(file: &str, name: &str) -> Vec<String> {
 const PURE: &[&str] = &["wire", "auth", "state", "history", "zab", "machines", "sim"];
 
 /// The packages that they may use, for computing alone. src/ARCHITECTURE.md has the exception for TLS.
-const COMPUTING: &str = "base64 bytes cbc crc32c crc32fast der des digest encoding_rs foldhash hashbrown hex hmac md-5 memchr p12-keystore p256 p384 \
+const COMPUTING: &str = "base64 bytes cbc crc32c crc32fast der des digest foldhash hashbrown hex hmac md-5 memchr p12-keystore p256 p384 \
     p521 pkcs12 rc2 rcgen regex-lite rustls rustls-webpki serde serde_json sha1 sha2 sha3 shlex smallvec subtle thiserror time tracing \
     triomphe x509-parser zerocopy";
 

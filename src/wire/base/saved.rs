@@ -4,31 +4,48 @@
 
 use std::io::{self, BufRead};
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
-
 /// Replaces bytes that cannot be decoded. Parsers refuse it outside of comments.
 pub const NO_TEXT: char = char::REPLACEMENT_CHARACTER;
 
+const UTF_8_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// How two bytes make a code unit, if the text is UTF-16.
+///
 /// The manual allows UTF-16 without a byte order mark. Such a file begins with an ASCII character, and so with a zero.
-fn encoding_of(bytes: &[u8]) -> &'static Encoding {
+fn utf16_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match bytes {
-        [0, 1..=127, ..] => UTF_16BE,
-        [1..=127, 0, ..] => UTF_16LE,
-        _ => Encoding::for_bom(bytes).map_or(UTF_8, |(encoding, _)| encoding),
+        [0, 1..=127, ..] | [0xfe, 0xff, ..] => Some(u16::from_be_bytes),
+        [1..=127, 0, ..] | [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
+        _ => None,
     }
+}
+
+/// The text without its byte order mark, and whether [`NO_TEXT`] replaces any bytes.
+fn decode(bytes: &[u8]) -> (String, bool) {
+    let Some(unit) = utf16_order(bytes) else {
+        let bytes = bytes.strip_prefix(UTF_8_MARK).unwrap_or(bytes);
+        return str::from_utf8(bytes)
+            .map_or_else(|_| (String::from_utf8_lossy(bytes).into_owned(), true), |text| (text.to_owned(), false));
+    };
+    let (pairs, odd) = bytes.as_chunks();
+    // An odd byte at the end is damage, as half of a surrogate pair is.
+    let units = Vec::from_iter(pairs.iter().copied().map(unit).chain(odd.first().map(|_| 0xd800)));
+    let units = units.strip_prefix(&[0xfeff]).unwrap_or(&units);
+    String::from_utf16(units).map_or_else(|_| (String::from_utf16_lossy(units), true), |text| (text, false))
 }
 
 /// The text, with `\n` for every kind of line end.
 pub fn text(bytes: &[u8]) -> String {
-    normalize_newlines(&encoding_of(bytes).decode(bytes).0)
+    normalize_newlines(&decode(bytes).0)
 }
 
 /// As [`text`], for Java's properties, whose bytes are ISO-8859-1.
 pub fn latin_text(bytes: &[u8]) -> String {
-    if encoding_of(bytes) != UTF_8 {
+    if utf16_order(bytes).is_some() {
         return text(bytes);
     }
-    normalize_newlines(&encoding_rs::mem::decode_latin1(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)))
+    let bytes = bytes.strip_prefix(UTF_8_MARK).unwrap_or(bytes);
+    normalize_newlines(&String::from_iter(bytes.iter().copied().map(char::from)))
 }
 
 /// The text of a file with one value, such as a password, without trailing newlines.
@@ -56,11 +73,7 @@ pub enum ByteOrderMark {
 }
 
 pub fn byte_order_mark(bytes: &[u8]) -> Option<ByteOrderMark> {
-    if encoding_of(bytes) == UTF_8 {
-        Encoding::for_bom(bytes).map(|_| ByteOrderMark::Utf8)
-    } else {
-        Some(ByteOrderMark::Utf16)
-    }
+    utf16_order(bytes).map(|_| ByteOrderMark::Utf16).or(bytes.starts_with(UTF_8_MARK).then_some(ByteOrderMark::Utf8))
 }
 
 /// A line has bytes that are not UTF-8, or zeros.
@@ -80,7 +93,7 @@ pub fn lines(mut source: impl BufRead) -> impl Iterator<Item = io::Result<String
                 Ok(bytes) => bytes,
                 Err(error) => return Some(Err(error)),
             };
-            let (text, _, had_errors) = encoding_of(&bytes).decode(&bytes);
+            let (text, had_errors) = decode(&bytes);
             ahead = Vec::from_iter(normalize_newlines(&text).lines().map(str::to_owned)).into_iter();
             is_damaged = had_errors;
         }
@@ -152,6 +165,10 @@ mod tests {
     fn another_encoding_is_taken_in_comments_only() {
         assert_eq!(value(b"a\nb\xe9"), Err(NotText { line: 2 }));
         assert_eq!(value(b"ab\nc\0d\0"), Err(NotText { line: 2 }), "UTF-16 was appended");
+        for damaged in [&b"a\0\n\0b"[..], b"\xfe\xff\0\n\xd8\0\0b"] {
+            assert_eq!(value(damaged), Err(NotText { line: 2 }), "an odd byte, or half of a surrogate pair");
+            assert!(lines(damaged).nth(1).unwrap().is_err());
+        }
         assert_eq!(latin_text(b"\xef\xbb\xbfa=\xe9\r\n"), "a=\u{e9}\n");
         let read: Vec<_> =
             lines(&b"# \xe9\n\xef\xbb\xbfa\xef\xbf\xbd\n\xe9"[..]).map(|it| it.map_err(|it| it.to_string())).collect();
