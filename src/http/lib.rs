@@ -62,6 +62,7 @@ pub mod visibility;
 mod words;
 pub mod znode_limits;
 
+use std::any::Any;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -124,7 +125,10 @@ impl Control {
 
 /// Does long work on another thread, so that probes are answered meanwhile.
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
+    // With the types erased, tokio's task is compiled once, and not for each caller.
+    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
+    let result = tokio::task::spawn_blocking(work).await.expect("a panic ends the process");
+    *result.downcast().expect("`work` returns a T")
 }
 
 /// Starts the thread, which lives as long as the process. It answers probes while the server still reads its data.

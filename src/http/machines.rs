@@ -2,6 +2,7 @@
 //!
 //! A *machine call* is a short closure that is sent to the machine's executor thread, and runs in its event loop.
 
+use std::any::Any;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -55,7 +56,9 @@ struct CallQueue<M, E> {
     permits: Arc<Semaphore>,
 }
 
-impl<M, E> CallQueue<M, E> {
+type ErasedCall<M, E> = Box<dyn FnOnce(&mut M, Now, &mut E) -> Box<dyn Any + Send> + Send>;
+
+impl<M: 'static, E: 'static> CallQueue<M, E> {
     fn new(sender: CallSender<M, E>) -> CallQueue<M, E> {
         CallQueue { sender, permits: Arc::new(Semaphore::new(limits::MACHINE_CALLS_MAX)) }
     }
@@ -64,6 +67,12 @@ impl<M, E> CallQueue<M, E> {
         &self,
         call: impl FnOnce(&mut M, Now, &mut E) -> T + Send + 'static,
     ) -> Result<T, Unanswered> {
+        let answer = self.ask_erased(Box::new(|machine, now, out| Box::new(call(machine, now, out)))).await?;
+        Ok(*answer.downcast().expect("`call` returns a T"))
+    }
+
+    /// With the types erased, the channel and the timer are compiled once, and not for each caller.
+    async fn ask_erased(&self, call: ErasedCall<M, E>) -> Result<Box<dyn Any + Send>, Unanswered> {
         let answered = async {
             let permit = self.permits.clone().acquire_owned().await.ok()?;
             let (answer, receiver) = oneshot::channel();
