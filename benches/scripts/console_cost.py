@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What open browsers cost the clients: p99 of ten reads to a write at 128 x 1, without and with ten browsers, in turns.
 
-    tests/console/cost.py [--rounds 9] [--seconds 10] [--replay]
+    benches/scripts/console_cost.py [--rounds 9] [--seconds 10] [--replay]
 
 The server has the first CPU and the load the second. The browsers have the others. With only two CPUs they would take the load's,
 so use --replay there: it records what the ten browsers ask, closes them, and sends the same requests at the same times.
@@ -14,9 +14,13 @@ import http.client
 import json
 import os
 import subprocess
+import sys
 import threading
 import time
+from pathlib import Path
 from statistics import median
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests/console"))
 
 from stage import PAGES, Browser, servers, standalone
 from pairs import p99_change

@@ -1,8 +1,8 @@
 #!/usr/bin/env tests/python
 """What a write costs on disk, beside Apache, and what packing costs in throughput.
 
-    tests/soak/disk_cost.py bytes [--rows slow,lone,full] [--value-bytes 100]
-    tests/soak/disk_cost.py speed [--rows lone,some,many,full] [--rounds 5] [--seconds 10] [--before BIN]
+    benches/scripts/disk_cost.py bytes [--rows slow,lone,full] [--value-bytes 100]
+    benches/scripts/disk_cost.py speed [--rows lone,some,many,full] [--rounds 5] [--seconds 10] [--before BIN]
 
 `bytes` divides the bytes of closed segments, or of Apache's log without its preallocated zeros, by the transactions in them. `speed`
 lets this binary and another take turns: `--before`, or else the same one without packing.

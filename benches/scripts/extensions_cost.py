@@ -1,8 +1,8 @@
 #!/usr/bin/env tests/python
 """What linearizable reads and pages cost.
 
-    tests/soak/extensions_cost.py reads [--rounds 5]   128 x 16 on three members: linearizable reads and local ones, in turns
-    tests/soak/extensions_cost.py pages                a million children are paged while 5,000 names a second come and go
+    benches/scripts/extensions_cost.py reads [--rounds 5]   128 x 16 on three members: linearizable reads and local ones, in turns
+    benches/scripts/extensions_cost.py pages                a million children are paged while 5,000 names a second come and go
 """
 
 import argparse

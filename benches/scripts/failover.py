@@ -1,8 +1,8 @@
-#!/usr/bin/env python3
+#!/usr/bin/env tests/python
 """How long an ensemble is away when its leader dies or hangs, and what that costs the sessions. Prints figures, judges only losses.
 
-    tests/ensemble/failover.py rk,rk,rk [--kills 20] [--pauses 3] [--sessions 1000] [--znodes 1000000] [--parts kill,pause,...]
-    tests/ensemble/failover.py rk,rk,rk --parts kill,pause,cut,hang --pauses 5      # the time to the next write, in two minutes
+    benches/scripts/failover.py rk,rk,rk [--kills 20] [--pauses 3] [--sessions 1000] [--znodes 1000000] [--parts kill,pause,...]
+    benches/scripts/failover.py rk,rk,rk --parts kill,pause,cut,hang --pauses 5      # the time to the next write, in two minutes
 
   kill      the leader is killed (kill -9): until the next write is acknowledged to a client of a survivor; clients that lose their
             connection try the survivors again at once
@@ -29,18 +29,14 @@ import subprocess
 import sys
 import threading
 import time
-from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity")]
-
-import isolated  # noqa: E402
-import servers  # noqa: E402
-import skips  # noqa: E402
-from beliefs import longest_gap  # noqa: E402
-from client import Client  # noqa: E402
-from cluster import Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
-from crowd import Crowd  # noqa: E402
+import isolated
+import servers
+import skips
+from beliefs import longest_gap
+from client import Client
+from cluster import Cluster, Failed, kinds, limit_seconds, wait_for
+from crowd import Crowd
 
 
 class Writer(threading.Thread):

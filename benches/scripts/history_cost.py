@@ -1,9 +1,9 @@
 #!/usr/bin/env tests/python
 """What the history and a backup cost, on one server.
 
-    tests/soak/history_cost.py writes [--rounds 10]     pipelined writes with the history on and off, in turns
-    tests/soak/history_cost.py query [--millions 100]   all changes of one path, out of so many; needs 120 MB of disk for each million
-    tests/soak/history_cost.py backup [--millions 10]   p99 of a steady load on so many znodes, with and without a backup, in turns
+    benches/scripts/history_cost.py writes [--rounds 10]     pipelined writes with the history on and off, in turns
+    benches/scripts/history_cost.py query [--millions 100]   all changes of one path, out of so many; needs 120 MB of disk for each million
+    benches/scripts/history_cost.py backup [--millions 10]   p99 of a steady load on so many znodes, with and without a backup, in turns
 """
 
 import argparse

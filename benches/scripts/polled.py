@@ -4,11 +4,11 @@
 Rounds alternate, and neighbours are compared. The poller shares the CPUs of the load, so the result errs on the high side.
 `ringkeeper bench` gets the arguments that this script does not know.
 
-    tests/ensemble/polled.py --server-cpus 0 --load-cpus 1 -c 128 -k 16
+    benches/scripts/polled.py --server-cpus 0 --load-cpus 1 -c 128 -k 16
 
 There the control thread shares its CPU with the executor. With one more CPU for the process, it does not:
 
-    JVMFLAGS="-Dringkeeper.shardCpus=0 -Dringkeeper.replicationCpu=0" tests/ensemble/polled.py --load-cpus 1 -c 128 -k 16
+    JVMFLAGS="-Dringkeeper.shardCpus=0 -Dringkeeper.replicationCpu=0" benches/scripts/polled.py --load-cpus 1 -c 128 -k 16
 """
 
 import argparse
@@ -22,9 +22,10 @@ import sys
 import time
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent.parent
+TESTS = Path(__file__).resolve().parents[2] / "tests"
 sys.path[:0] = [str(TESTS), str(TESTS / "admin")]
-from lib import pairs, servers
+import pairs
+from lib import servers
 
 servers.use_venv()
 from rig import Server, ensemble

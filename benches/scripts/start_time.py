@@ -1,15 +1,11 @@
-#!/usr/bin/env python3
+#!/usr/bin/env tests/python
 """Measures one whole command, from the start of the process to its end, against a local server. It judges nothing."""
 
 import statistics
 import subprocess
-import sys
 import time
-from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-
-import servers  # noqa: E402
+import servers
 
 with servers.Server("ringkeeper", "admin.enableServer=false\n") as server:
     times = {"zkCli.sh -server": [], "ringkeeper shell -s": []}

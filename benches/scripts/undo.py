@@ -1,7 +1,7 @@
 #!/usr/bin/env tests/python
 """How long `ringkeeper undo` takes for a mass deletion: three members whose tree is at 80 % of its limit, beside a 10:1 load.
 
-    tests/soak/undo.py [--znodes 1000000] [--rate 10000]
+    benches/scripts/undo.py [--znodes 1000000] [--rate 10000]
 """
 
 import argparse

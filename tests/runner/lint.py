@@ -44,8 +44,8 @@ def new_files() -> list[Path]:
 
 
 def is_source(file: Path) -> bool:
-    """Tests are what lies in tests/, apart from the runner and the programs that record a release."""
-    if file.parts[0] != "tests":
+    """Tests are what lies in tests/ and benches/, apart from the runner and the programs that record a release."""
+    if file.parts[0] not in ("tests", "benches"):
         return True
     return file.parts[1] in ("runner", "guards") and not file.name.startswith("test_")
 

@@ -126,10 +126,10 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
     failures.outcome()
 }
 
-/// Runs a script of `tests/soak` with the arguments `words`. Used for parts that need the Python test harness.
+/// Runs a script of `benches/scripts` with the arguments `words`. Used for parts that need the Python test harness.
 fn print_script(options: &Options, title: &str, name: &str, words: &[&OsStr]) -> Result<(), String> {
     println!("### {title}\n");
-    let script = format!("{}/tests/soak/{name}", env!("CARGO_MANIFEST_DIR"));
+    let script = format!("{}/benches/scripts/{name}", env!("CARGO_MANIFEST_DIR"));
     let binary = options.bin.clone().unwrap_or(generator::binary().into());
     let status = Command::new(&script).args(words).env("RINGKEEPER_BIN", binary).status();
     let status = status.map_err(|error| format!("{script}: {error}"))?;
