@@ -24,8 +24,7 @@ import time
 import traceback
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "parity"), str(TESTS / "lib")]
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
 
 import servers  # noqa: E402
 import wire  # noqa: E402

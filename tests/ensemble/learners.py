@@ -13,8 +13,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity")]
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
 
 import servers  # noqa: E402
 import skips  # noqa: E402

@@ -12,8 +12,7 @@ import sys
 import time
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity")]
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
 
 import servers  # noqa: E402
 

@@ -15,8 +15,7 @@ import tempfile
 import time
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble")]
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
 
 import servers  # noqa: E402
 from bounds import FIGURES, generous  # noqa: E402

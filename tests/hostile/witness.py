@@ -14,7 +14,7 @@ import threading
 import time
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).resolve().parent.parent / folder) for folder in ("ensemble", "lib")]
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
 
 from bounds import generous  # noqa: E402
 from client import Client, Refused, SessionLost  # noqa: E402

@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE.parent / "lib"), str(HERE.parent / "parity")]
+sys.path.insert(0, str(HERE.parent / "lib"))
 
 import c_secure  # noqa: E402
 import comparison  # noqa: E402

@@ -5,13 +5,9 @@ what each client may rely on: answers in order, and a zxid that never goes back 
 """
 
 import socket
-import sys
 import time
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "parity"))
-
-import wire  # noqa: E402
+import wire
 
 NO_NODE, BAD_VERSION, NODE_EXISTS = -101, -103, -110
 
