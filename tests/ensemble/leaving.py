@@ -21,7 +21,7 @@ import subprocess
 import threading
 import time
 
-from cluster import CALM_TICK, TESTS, Cluster, kinds, limit_seconds, servers
+from cluster import CALM_TICK, Cluster, kinds, limit_seconds, servers
 from member import expect, wait_for
 from bounds import FIGURES
 
@@ -109,7 +109,7 @@ def handover(cluster, options):
 
 
 def rolling(cluster, options):
-    script = re.search(r"```sh\n(.*?)```", (TESTS.parent / "deploy/manual/restart.md").read_text(), re.S)[1]
+    script = re.search(r"```sh\n(.*?)```", (servers.REPOSITORY / "deploy/manual/restart.md").read_text(), re.S)[1]
     # This test stands in for ssh and systemd.
     stand_in = 'ringkeeper() { "$BINARY" "$@" </dev/null >&2; }; ssh() { echo "$server"; read -r; }\n'
     by_address, count = {member.where: member for member in cluster.members}, 0

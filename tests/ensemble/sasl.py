@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "lib")]
+sys.path.insert(0, str(TESTS / "lib"))
 
 import realm  # noqa: E402
 import servers  # noqa: E402
