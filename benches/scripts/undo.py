@@ -11,7 +11,8 @@ import time
 from pathlib import Path
 
 from desk import Desk, metric
-from fixture import Ensemble, expect, wait_for
+from fixture import Ensemble, wait_for
+from member import expect
 
 LOAD_SECONDS = 62
 

@@ -84,8 +84,7 @@ class Server(servers.Server):
         return samples(self.ask("/metrics").body)
 
     def role(self):
-        mode = re.search(rb"Mode: (\S+)", servers.four_letter_word(self.port, "srvr"))
-        return mode and mode[1].decode()
+        return self.srvr(5.0).get("Mode")
 
     @contextlib.contextmanager
     def client(self, **options):

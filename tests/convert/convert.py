@@ -6,7 +6,6 @@ session that owned the ephemerals. Then: exporting twice gives the same bytes, a
 """
 
 import shutil
-import signal
 import socket
 import struct
 import subprocess
@@ -20,8 +19,6 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
 
 import servers  # noqa: E402
 
-JARS = ":".join(f"/usr/share/java/{name}.jar" for name in (
-    "zookeeper", "zookeeper-jute", "slf4j-api", "slf4j-nop", "netty-all", "commons-cli", "snappy-java", "snappy"))
 OPEN = [(31, "world", "anyone")]
 STARTED = time.monotonic()
 
@@ -100,36 +97,13 @@ class Client:
         return found
 
 
-class Apache:
-    def __init__(self, directory, compression=""):
-        self.port, = servers.unused_ports(1)
-        cfg = directory / "zoo.cfg"
-        cfg.write_text(f"tickTime=2000\ndataDir={directory}\nclientPort={self.port}\nclientPortAddress=127.0.0.1\n"
-                       "admin.enableServer=false\nsnapCount=120\npreAllocSize=64\n4lw.commands.whitelist=*\n")
-        flags = ["-Dzookeeper.extendedTypesEnabled=true", f"-Dzookeeper.snapshot.compression.method={compression}"]
-        self.log = directory / "server.out"
-        self.process = subprocess.Popen(
-            ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", *flags, "-cp", JARS,
-             "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(cfg)],
-            stdout=self.log.open("wb"), stderr=subprocess.STDOUT)
-        deadline = time.monotonic() + servers.START_SECONDS
-        while True:
-            try:
-                with socket.create_connection(("127.0.0.1", self.port), timeout=1) as probe:
-                    # "ruok" is answered before requests are.
-                    probe.sendall(b"srvr")
-                    if b"Mode: standalone" in probe.makefile("rb").read():
-                        return
-            except OSError:
-                pass
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                self.kill()
-                raise SystemExit("Apache's server did not start:\n" + self.log.read_text()[-3000:])
-            time.sleep(0.1)
+class Apache(servers.Server):
+    jars = [f"/usr/share/java/{name}.jar" for name in ("snappy-java", "snappy")]
 
-    def kill(self):
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
+    def __init__(self, directory, compression=""):
+        config = f"dataDir={directory}\ntickTime=2000\nadmin.enableServer=false\nsnapCount=120\npreAllocSize=64\n"
+        flags = ["-Dzookeeper.extendedTypesEnabled=true", f"-Dzookeeper.snapshot.compression.method={compression}"]
+        super().__init__("apache38", config, flags, name="convert")
 
 
 def fill(client):
@@ -192,16 +166,13 @@ def round_trip(binary, base, compression):
     apache, data, out = base / "apache", base / "data", base / "out"
     for directory in (apache, out):
         directory.mkdir(parents=True)
-    server = Apache(apache, compression)
-    try:
+    with Apache(apache, compression) as server:
         other = Client(server.port)
         other.create("/gone", b"", flags=1)
         other.must(-11, b"")
         client = Client(server.port)
         fill(client)
         before = client.dump()
-    finally:
-        server.kill()
     assert "/gone" not in before and len(before) > 300
     suffix = f".{compression}" if compression else ""
     names = [path.name for path in (apache / "version-2").iterdir()]
@@ -210,16 +181,13 @@ def round_trip(binary, base, compression):
     again = run(binary, "import", apache, "--data-dir", data)
     assert again.returncode != 0 and "holds data already" in again.stderr + again.stdout, again
     must_run(binary, "export", "--extended-types-enabled", "--data-dir", data, out)
-    server = Apache(out)
-    try:
+    with Apache(out) as server:
         resumed = Client(server.port, client.session, client.password)
         assert resumed.session == client.session, "the session is gone"
         compare(before, resumed.dump())
         # A log to damage: several records, all behind the snapshot, and fewer than the half of snapCount at which the next may begin.
         for number in range(10):
             resumed.create(f"/tail{number}")
-    finally:
-        server.kill()
     return apache, data, out, len(before)
 
 
@@ -261,7 +229,7 @@ def main():
     base = Path(tempfile.mkdtemp(prefix="ringkeeper-convert-"))
     kinds = ["", "gz"]
     passed = failed = skipped = 0
-    if any(Path(f"/usr/share/java/{name}.jar").exists() for name in ("snappy-java", "snappy")):
+    if any(Path(jar).exists() for jar in Apache.jars):
         kinds.append("snappy")
     else:
         skipped += 1

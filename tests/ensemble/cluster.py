@@ -117,9 +117,7 @@ class Cluster:
             return
         _open.discard(self)
         for member in self.members:
-            if member.process and member.process.poll() is None:
-                member.process.kill()
-                member.process.wait()
+            member.end()
         for grip in self.grips:
             grip.close()
         for member in self.members:

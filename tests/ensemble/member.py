@@ -4,7 +4,6 @@ import contextlib
 import re
 import shutil
 import signal
-import subprocess
 import sys
 import time
 from pathlib import Path
@@ -38,24 +37,25 @@ def wait_for(what, condition, seconds, pause=0.05):
         time.sleep(pause)
 
 
-class Member:
-    """One server of the ensemble: its directory, its process, what it says of itself."""
+class Member(servers.Process):
+    """One server of the ensemble. `kind`, `data`, `data_log`, `settings` and `listed` may be changed between two starts."""
+
+    data_log = None
+    """Its dataLogDir, if that is not `data`."""
+    listed = None
+    """The servers that it is told of, if these are not all."""
 
     def __init__(self, cluster, sid, kind, observer, ports):
+        super().__init__(cluster.directory / f"server{sid}")
         self.cluster, self.sid, self.kind, self.observer = cluster, sid, kind, observer
         self.client_port, self.quorum_port, self.election_port = ports
         self.host = cluster.network.address(sid) if cluster.network else "127.0.0.1"
-        self.directory = cluster.directory / f"server{sid}"
         self.directory.mkdir()
         self.generation = 0
         self.data = self.directory / "data0"
-        self.log = self.directory / "server.log"
-        self.cfg = self.directory / "zoo.cfg"
         # More lines for its zoo.cfg alone, and members whose quorum port it is told wrong: sid to port.
         self.settings, self.misled = "", {}
-        self.process, self.paused = None, False
-        # Where the log of the present process begins.
-        self.log_start = 0
+        self.paused = False
         # Of an Apache server: see `note_replay`.
         self.replay_mismatches, self.replayed_to = 0, 0
 
@@ -74,37 +74,41 @@ class Member:
         role = ":observer" if self.observer else ""
         return f"server.{self.sid}={self.host}:{quorum_port or self.quorum_port}:{self.election_port}{role}\n"
 
-    def write_configuration(self):
-        self.data.mkdir(exist_ok=True)
+    def write_id(self):
+        self.data.mkdir(parents=True, exist_ok=True)
         (self.data / "myid").write_text(f"{self.sid}\n")
-        self.cfg.write_text(
-            f"clientPort={self.client_port}\nclientPortAddress={self.host}\ndataDir={self.data}\n" + self.cluster.settings
-            + self.settings + ("peerType=observer\n" if self.observer else "")
-            + "".join(member.line(self.misled.get(member.sid)) for member in self.cluster.members))
 
-    def launch(self):
-        """Starts the process on what its directory holds."""
+    def write_configuration(self):
+        self.write_id()
+        listed = self.cluster.members if self.listed is None else self.listed
+        self.configure(self.data, f"dataLogDir={self.data_log}\n" * bool(self.data_log) + "peerType=observer\n" * self.observer
+                       + self.cluster.settings + self.settings + "".join(it.line(self.misled.get(it.sid)) for it in listed))
+        return self.cfg
+
+    def launch(self, before=(), words=None, **options):
+        """Starts the process on what its directory holds, and does not wait. `before`: a command that runs it, such as prlimit.
+        `options` are those of Popen."""
         self.write_configuration()
-        heap = servers.PRODUCTION if self.cluster.heap == "production" else [f"-Xmx{self.cluster.heap}", "-Xms16m"]
-        jvm = [*self.cluster.jvm] if self.kind == "ringkeeper" else [*heap, *self.cluster.jvm]
-        clocks = self.cluster.clocks
-        environment = servers.environment(self.cluster.jvm) | (clocks.environment(self.sid) if clocks else {})
+        jvm, clocks = self.cluster.jvm, self.cluster.clocks
+        heap = {None: [], "production": servers.PRODUCTION}.get(self.cluster.heap, [f"-Xmx{self.cluster.heap}", "-Xms16m"])
 
-        def prepare():
-            servers.die_with_parent()
+        def enter_grips():
             for grip in self.cluster.grips:
                 grip.enter(self.sid)
 
-        with open(self.log, "ab") as log:
-            self.log_start = log.tell()
-            self.process = subprocess.Popen(
-                servers.command(self.kind, self.cfg, jvm), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env=environment, cwd=self.directory, start_new_session=True, preexec_fn=prepare)
+        options.setdefault("env", servers.environment(jvm) | (clocks.environment(self.sid) if clocks else {}))
+        options.setdefault("cwd", self.directory)
+        self.spawn([*before, *(words or servers.command(self.kind, self.cfg, [*heap, *jvm]))], enter_grips, **options)
         self.paused, self.replay_mismatches, self.replayed_to = False, 0, 0
+        return self
 
-    @property
-    def running(self):
-        return self.process is not None and self.process.poll() is None
+    def serves(self):
+        expect(self.running, f"{self} has ended:\n{self.tail()}")
+        return self.status()
+
+    def restart(self, **options):
+        self.stop()
+        wait_for(f"{self} serves", self.launch(**options).serves, 60)
 
     @property
     def awake(self):
@@ -112,16 +116,9 @@ class Member:
 
     def kill(self, sign=signal.SIGKILL):
         """Ends the process and waits for it; SIGTERM is an operator's stop."""
-        if self.running:
-            if self.paused:
-                self.resume()
-            self.process.send_signal(sign)
-            try:
-                self.process.wait(generous(15))
-            except subprocess.TimeoutExpired:
-                self.process.kill()
-                self.process.wait()
-                raise Failed(f"{self} did not end on signal {sign}")
+        if self.running and self.paused:
+            self.resume()
+        expect(self.end(sign, generous(15)), f"{self} did not end on signal {sign}")
 
     def stop(self):
         self.kill(signal.SIGTERM)
@@ -154,7 +151,7 @@ class Member:
         """(mode, zxid) as `srvr` says, None while it does not serve."""
         if not self.awake:
             return None
-        fields = dict(line.split(": ", 1) for line in self.word("srvr").splitlines() if ": " in line)
+        fields = self.srvr(generous(5.0))
         if "Mode" not in fields or "Zxid" not in fields:
             return None
         return fields["Mode"].strip(), int(fields["Zxid"], 16)
@@ -222,6 +219,3 @@ class Member:
         lines = self.words.splitlines()
         errors = [line for line in lines if re.search(r"Exception: |Error: |panicked", line)]
         return f"exit code {self.process.poll()}, {(errors or lines or ['not a word'])[-1]}"
-
-    def tail(self):
-        return self.log.read_text(errors="replace")[-1500:] if self.log.exists() else ""

@@ -78,7 +78,7 @@ def judge(attack, target, lock):
         # What the tree needs is what a server has that was started with it.
         more = member.peak - member.memory()
         verdict.numbers["MB more"] = max(verdict.numbers.get("MB more", 0), more >> 20)
-        if member.alive and more > MEMORY_MORE:
+        if member.running and more > MEMORY_MORE:
             verdict.harm.append(f"{member} took {more >> 20} MB more than its tree needs")
     place.close()
     return verdict.told()
@@ -139,13 +139,13 @@ def judge_processes(verdict, place):
     for member in place.members:
         if member.ended_for:
             verdict.harm.append(f"{member} {member.ended_for}")
-        elif not member.alive:
+        elif not member.running:
             verdict.harm.append(f"{member} ended, {member.last_words()}")
 
 
 def judge_restart(verdict, place, written):
     """Stops all, starts all, looks for what was written, and sees whether they still live after a while."""
-    for member in [member for member in place.members if member.alive]:
+    for member in [member for member in place.members if member.running]:
         took = member.stop(STOP_SECONDS)
         if took is None:
             verdict.harm.append(f"{member} did not stop within {STOP_SECONDS} s")
@@ -155,7 +155,7 @@ def judge_restart(verdict, place, written):
     took = place.wait_until_serving(START_SECONDS)
     if took is None:
         silent = [member for member in place.members if not member.mode()]
-        ended = [f"{member} ended, {member.last_words()}" for member in silent if not member.alive]
+        ended = [f"{member} ended, {member.last_words()}" for member in silent if not member.running]
         if ended:
             verdict.harm.append(f"after a restart {'; '.join(ended)}")
         else:
@@ -164,7 +164,7 @@ def judge_restart(verdict, place, written):
     verdict.numbers["start s"] = round(took, 2)
     time.sleep(LIFE_SECONDS)
     for member in place.members:
-        if not member.alive:
+        if not member.running:
             verdict.harm.append(f"{member} ended after the restart, {member.last_words()}")
             continue
         try:

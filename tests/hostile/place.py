@@ -9,7 +9,6 @@ import os
 import resource
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import time
@@ -29,18 +28,16 @@ MEMORY_MAX = 3 << 30
 LOG_MAX = 400 << 20
 
 
-class Member:
+class Member(servers.Process):
     """One server process, its directory and its ports."""
 
     def __init__(self, place, number, ports):
+        super().__init__(place.directory / f"server{number}")
         self.place, self.number = place, number
         self.client_port, self.quorum_port, self.election_port = ports
-        self.directory = place.directory / f"server{number}"
+        self.address = "127.0.0.1", self.client_port
         self.data = self.directory / "data"
         self.data.mkdir(parents=True)
-        self.log = self.directory / "server.log"
-        self.cfg = self.directory / "zoo.cfg"
-        self.process = None
         # The most memory it ever had, and whether the test had to end it.
         self.peak, self.ended_for = 0, None
 
@@ -56,23 +53,15 @@ class Member:
         lone = len(members) == 1
         if not lone:
             (self.data / "myid").write_text(f"{self.number}\n")
-        self.cfg.write_text(f"clientPort={self.client_port}\nclientPortAddress=127.0.0.1\ndataDir={self.data}\n{TICKS}{BUDGET}"
-                            + self.place.settings + ("" if lone else "".join(member.line for member in members)))
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(
-                servers.command(self.place.target, self.cfg, self.place.jvm), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env=servers.environment(self.place.jvm), cwd=self.directory, start_new_session=True, preexec_fn=self.prepare)
+        self.configure(self.data, TICKS + BUDGET + self.place.settings + ("" if lone else "".join(member.line for member in members)))
+        self.spawn(servers.command(self.place.target, self.cfg, self.place.jvm), self.prepare, env=servers.environment(self.place.jvm),
+                   cwd=self.directory)
 
     def prepare(self):
         """In the child: its files are made as under an ordinary login."""
-        servers.die_with_parent()
         os.umask(0o022)
         if self.place.descriptors:
             resource.setrlimit(resource.RLIMIT_NOFILE, (self.place.descriptors, self.place.descriptors))
-
-    @property
-    def alive(self):
-        return self.process is not None and self.process.poll() is None
 
     def memory(self, field="VmRSS"):
         """Resident bytes, or with VmHWM the most there ever were; 0 when the process is gone."""
@@ -84,7 +73,7 @@ class Member:
 
     def look(self):
         """Notes its memory, and ends it when the machine would suffer."""
-        if not self.alive:
+        if not self.running:
             return
         self.peak = max(self.peak, self.memory("VmHWM"))
         if self.memory() > MEMORY_MAX:
@@ -96,21 +85,13 @@ class Member:
 
     def mode(self):
         """`leader`, `follower`, `standalone`; None while it does not serve."""
-        answer = servers.four_letter_word(self.client_port, "srvr", timeout=generous(2.0)).decode(errors="replace")
-        return next((line[6:] for line in answer.splitlines() if line.startswith("Mode: ")), None)
+        return self.srvr(generous(2.0)).get("Mode")
 
     def stop(self, seconds):
         """Asks it to end; the seconds that took, None if it had to be killed."""
         began = time.monotonic()
-        if self.alive:
-            self.process.send_signal(signal.SIGTERM)
-            try:
-                self.process.wait(seconds)
-            except subprocess.TimeoutExpired:
-                self.process.kill()
-                self.process.wait()
-                return None
-        return time.monotonic() - began
+        has_ended = self.end(signal.SIGTERM, seconds)
+        return time.monotonic() - began if has_ended else None
 
     def last_words(self):
         """How it ended, and why, as its log tells."""
@@ -175,9 +156,7 @@ class Place:
 
     def close(self):
         for member in self.members:
-            if member.alive:
-                member.process.kill()
-                member.process.wait()
+            member.end()
         if os.environ.get("RINGKEEPER_KEEP"):
             print(f"kept: {self.directory}", file=sys.stderr)
         else:

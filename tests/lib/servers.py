@@ -1,7 +1,8 @@
-"""Starts and stops the servers under comparison: Apache 3.9, Apache 3.8 and ringkeeper, each standalone on a free port.
+"""Starts and stops the servers under test: Apache 3.9, Apache 3.8 and ringkeeper.
 
-A `Server` owns a temporary directory with its zoo.cfg and its data, and the process. It dies with the test that made it: every way
-out of the program (return, exception, signal, even a killed parent) takes the server along.
+`Process` is what the servers of all suites have in common. A `Server` is a standalone one on a free port, and owns a temporary directory
+with its zoo.cfg and its data. It dies with the test that made it: every way out of the program (return, exception, signal, even a killed
+parent) takes the server along.
 
     with Server("apache39", "tickTime=2000\n") as server:
         server.port ...
@@ -106,55 +107,94 @@ def environment(jvm):
     return dict(os.environ, JVMFLAGS=" ".join([os.environ.get("JVMFLAGS", ""), *jvm]))
 
 
-class Server:
+class Process:
+    """A server's zoo.cfg, log and process. A subclass has the `address` (host, port) at which clients reach it."""
+
+    def __init__(self, directory):
+        self.directory, self.cfg, self.log = directory, directory / "zoo.cfg", directory / "server.log"
+        self.process = None
+        # Where the log of the present process begins.
+        self.log_start = 0
+
+    def configure(self, data, settings):
+        host, port = self.address
+        self.cfg.write_text(f"clientPort={port}\nclientPortAddress={host}\ndataDir={data}\n{settings}")
+
+    def spawn(self, words, prepare=None, **options):
+        """Starts the process and does not wait. `prepare` runs in the child, and `options` are those of Popen.
+
+        The calling thread must outlive the process: the kernel ends a child together with the thread that made it.
+        """
+        def in_child():
+            die_with_parent()
+            if prepare:
+                prepare()
+
+        with open(self.log, "ab") as log:
+            self.log_start = log.tell()
+            self.process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
+                                            preexec_fn=in_child, **options)
+
+    @property
+    def running(self):
+        return self.process is not None and self.process.poll() is None
+
+    def end(self, sign=signal.SIGKILL, seconds=None):
+        """Signals the process, if it runs, and waits for its end. False if it had to be killed after `seconds`."""
+        if self.running:
+            self.process.send_signal(sign)
+            try:
+                self.process.wait(seconds)
+            except subprocess.TimeoutExpired:
+                self.process.kill()
+                self.process.wait()
+                return False
+        return True
+
+    def srvr(self, timeout):
+        """The fields of the answer to `srvr`. It has a `Mode` only while the server serves."""
+        host, port = self.address
+        answer = four_letter_word(port, "srvr", timeout, host).decode(errors="replace")
+        return dict(line.split(": ", 1) for line in answer.splitlines() if ": " in line)
+
+    def tail(self, length=1500):
+        return self.log.read_text(errors="replace")[-length:] if self.log.exists() else ""
+
+
+class Server(Process):
     """One standalone server process in its own temporary directory."""
 
     jars = ()  # for Apache, beside its own
 
     def __init__(self, target, config, jvm=(), name="", port=None):
+        super().__init__(Path(tempfile.mkdtemp(prefix=f"ringkeeper-{target}-{name}-")))
         self.target = target
         self.jvm = list(jvm)
-        self.directory = Path(tempfile.mkdtemp(prefix=f"ringkeeper-{target}-{name}-"))
         self.port = port or unused_ports(1)[0]
-        self.cfg = self.directory / "zoo.cfg"
-        self.log = self.directory / "server.log"
-        self.process = None
-        self.cfg.write_text(f"clientPort={self.port}\nclientPortAddress=127.0.0.1\ndataDir={self.directory}/data\n{config}")
+        self.address = "127.0.0.1", self.port
+        self.configure(self.directory / "data", config)
         (self.directory / "data").mkdir()
         self.launch()
 
     def launch(self):
-        """Starts the process. The thread that does must outlive it: the kernel ends the child with its parent thread."""
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(
-                command(self.target, self.cfg, self.jvm, self.jars), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env=environment(self.jvm), cwd=self.directory, start_new_session=True, preexec_fn=die_with_parent)
+        self.spawn(command(self.target, self.cfg, self.jvm, self.jars), env=environment(self.jvm), cwd=self.directory)
         _live.add(self)
 
     def wait_until_serving(self):
         """Returns once `srvr` reports a mode; fails with the end of the server's log."""
         deadline = time.monotonic() + START_SECONDS
-        while time.monotonic() < deadline:
-            if self.process.poll() is not None:
-                break
-            answer = four_letter_word(self.port, "srvr", timeout=2.0)
-            if b"Mode:" in answer:
+        while self.running and time.monotonic() < deadline:
+            if "Mode" in self.srvr(2.0):
                 return
             time.sleep(0.03)
-        tail = self.log.read_text(errors="replace")[-3000:]
+        tail = self.tail(3000)
         text = self.cfg.read_text()
         self.stop()
         raise RuntimeError(f"{self.target} did not start with\n{text}\nits log ends with:\n{tail}")
 
     def kill(self, sign=signal.SIGTERM):
         """Ends the process, keeps the directory: launch() continues with the same data on the same port."""
-        if self.process and self.process.poll() is None:
-            self.process.send_signal(sign)
-            try:
-                self.process.wait(60)
-            except subprocess.TimeoutExpired:
-                self.process.kill()
-                self.process.wait()
+        self.end(sign, 60)
         _live.discard(self)
 
     def stop(self):
