@@ -6,8 +6,6 @@ session that owned the ephemerals. Then: exporting twice gives the same bytes, a
 """
 
 import shutil
-import socket
-import struct
 import subprocess
 import sys
 import tempfile
@@ -18,83 +16,19 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
 
 import servers  # noqa: E402
+import wire  # noqa: E402
+from client import Client  # noqa: E402
 
-OPEN = [(31, "world", "anyone")]
 STARTED = time.monotonic()
 
 
-def string(text):
-    return buffer(text.encode())
-
-
-def buffer(data):
-    return struct.pack(">i", -1) if data is None else struct.pack(">i", len(data)) + data
-
-
-def acls(entries):
-    return struct.pack(">i", len(entries)) + b"".join(
-        struct.pack(">i", perms) + string(scheme) + string(name) for perms, scheme, name in entries)
-
-
-class Client:
-    """The few requests this test needs, spelt out."""
-
-    def __init__(self, port, session=0, password=b"\0" * 16):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
-        self.xid = 0
-        self.send(struct.pack(">iqiq", 0, 0, 40000, session) + buffer(password) + b"\0")
-        reply = self.receive()
-        _, self.timeout, self.session = struct.unpack_from(">iiq", reply)
-        self.password = reply[20:36]
-
-    def send(self, frame):
-        self.socket.sendall(struct.pack(">i", len(frame)) + frame)
-
-    def receive(self):
-        head = self.exactly(4)
-        return self.exactly(struct.unpack(">i", head)[0])
-
-    def exactly(self, count):
-        data = b""
-        while len(data) < count:
-            more = self.socket.recv(count - len(data))
-            if not more:
-                raise ConnectionError("closed by the server")
-            data += more
-        return data
-
-    def call(self, op, body, xid=None):
-        self.xid += 1
-        xid = self.xid if xid is None else xid
-        self.send(struct.pack(">ii", xid, op) + body)
-        reply = self.receive()
-        got, _, error = struct.unpack_from(">iqi", reply)
-        assert got == xid, (got, xid)
-        return error, reply[16:]
-
-    def must(self, op, body, xid=None):
-        error, reply = self.call(op, body, xid)
-        assert error == 0, (op, body, error)
-        return reply
-
-    def create(self, path, data=b"x", acl=OPEN, flags=0, op=1, ttl=None):
-        body = string(path) + buffer(data) + acls(acl) + struct.pack(">i", flags)
-        self.must(op, body + (b"" if ttl is None else struct.pack(">q", ttl)))
-
-    def dump(self, path="/"):
-        """{path: (data, stat, ACL)} of everything below."""
-        error, reply = self.call(4, string(path) + b"\0")
-        assert error == 0, (path, error)
-        found = {path: (reply, self.must(6, string(path)))}
-        children = self.must(12, string(path) + b"\0")
-        count, = struct.unpack_from(">i", children)
-        at = 4
-        for _ in range(count):
-            length, = struct.unpack_from(">i", children, at)
-            name = children[at + 4:at + 4 + length].decode()
-            at += 4 + length
-            found.update(self.dump(path.rstrip("/") + "/" + name))
-        return found
+def connect(server, earlier=None):
+    """A new session, or that of the client `earlier`."""
+    client = Client(None, 40000, patience=120, connect=False)
+    if earlier:
+        client.session, client.password = earlier.session, earlier.password
+    client.connect(server.address, retry=False)
+    return client
 
 
 class Apache(servers.Server):
@@ -108,35 +42,34 @@ class Apache(servers.Server):
 
 def fill(client):
     """Every kind of transaction; several snapshots' worth."""
-    client.create("/plain", b"hello")
-    client.create("/null", None)
-    client.create("/empty", b"")
-    client.create("/uni\u00e9", "\u00e9".encode())
-    client.create("/big", bytes(range(256)) * 1000)
-    client.create("/acl", b"a", [(31, "digest", "u:x"), (1, "world", "anyone")])
-    client.create("/acl2", b"a", [(9, "world", "anyone"), (31, "ip", "127.0.0.1")])
-    client.create("/container", b"c", flags=4, op=19)
-    client.create("/container/child", b"c")
-    client.create("/ttl", b"t", flags=5, op=21, ttl=3_600_000)
-    client.create("/seq", b"")
+    def create(path, data, acl=wire.OPEN, flags=0, op=wire.CREATE):
+        client.ask(op, path, wire.create(path, data, acl, flags))
+
+    create("/plain", b"hello")
+    create("/null", None)
+    create("/empty", b"")
+    create("/uni\u00e9", "\u00e9".encode())
+    create("/big", bytes(range(256)) * 1000)
+    create("/acl", b"a", [(31, "digest", "u:x"), (1, "world", "anyone")])
+    create("/acl2", b"a", [(9, "world", "anyone"), (31, "ip", "127.0.0.1")])
+    create("/container", b"c", flags=wire.CONTAINER, op=wire.CREATE_CONTAINER)
+    create("/container/child", b"c")
+    client.ask(wire.CREATE_TTL, "/ttl", wire.create_ttl("/ttl", b"t", ttl=3_600_000))
+    create("/seq", b"")
     for number in range(300):
-        client.create("/seq/n-", b"%d" % number, flags=2 if number % 4 else 3, op=1 if number % 2 else 15)
+        create("/seq/n-", b"%d" % number, flags=2 if number % 4 else 3, op=wire.CREATE if number % 2 else wire.CREATE2)
         if number % 3 == 0:
-            client.must(5, string("/plain") + buffer(b"v%d" % number) + struct.pack(">i", -1))
+            client.set("/plain", b"v%d" % number)
         if number % 5 == 0:
-            client.call(2, string("/nowhere") + struct.pack(">i", -1))
+            client.call(wire.DELETE, wire.path_version("/nowhere"))
     for number in (1, 9, 17):
-        client.must(2, string("/seq/n-%010d" % number) + struct.pack(">i", -1))
-    client.must(7, string("/plain") + acls([(15, "world", "anyone")]) + struct.pack(">i", -1))
-    client.create("/zookeeper/quota/seq", b"")
-    client.create("/zookeeper/quota/seq/zookeeper_limits", b"count=1000,bytes=-1")
-    client.create("/zookeeper/quota/seq/zookeeper_stats", b"count=0,bytes=0")
-    good = struct.pack(">ibi", 1, 0, -1) + string("/multi") + buffer(b"m") + acls(OPEN) + struct.pack(">i", 0)
-    good += struct.pack(">ibi", 5, 0, -1) + string("/empty") + buffer(b"set") + struct.pack(">i", -1)
-    client.must(14, good + struct.pack(">ibi", -1, 1, -1))
-    bad = struct.pack(">ibi", 2, 0, -1) + string("/multi") + struct.pack(">i", -1)
-    bad += struct.pack(">ibi", 13, 0, -1) + string("/plain") + struct.pack(">i", 77)
-    client.call(14, bad + struct.pack(">ibi", -1, 1, -1))
+        client.delete("/seq/n-%010d" % number)
+    client.ask(wire.SET_ACL, "/plain", wire.set_acl("/plain", [(15, "world", "anyone")]))
+    create("/zookeeper/quota/seq", b"")
+    create("/zookeeper/quota/seq/zookeeper_limits", b"count=1000,bytes=-1")
+    create("/zookeeper/quota/seq/zookeeper_stats", b"count=0,bytes=0")
+    client.multi((wire.CREATE, wire.create("/multi", b"m")), (wire.SET_DATA, wire.set_data("/empty", b"set")))
+    client.call(wire.MULTI, wire.multi((wire.DELETE, wire.path_version("/multi")), (wire.CHECK, wire.path_version("/plain", 77))))
 
 
 def run(binary, *arguments):
@@ -167,12 +100,12 @@ def round_trip(binary, base, compression):
     for directory in (apache, out):
         directory.mkdir(parents=True)
     with Apache(apache, compression) as server:
-        other = Client(server.port)
+        other = connect(server)
         other.create("/gone", b"", flags=1)
-        other.must(-11, b"")
-        client = Client(server.port)
+        other.ask(wire.CLOSE_SESSION, "", b"")
+        client = connect(server)
         fill(client)
-        before = client.dump()
+        before = client.walk(skip=())
     assert "/gone" not in before and len(before) > 300
     suffix = f".{compression}" if compression else ""
     names = [path.name for path in (apache / "version-2").iterdir()]
@@ -182,12 +115,11 @@ def round_trip(binary, base, compression):
     assert again.returncode != 0 and "holds data already" in again.stderr + again.stdout, again
     must_run(binary, "export", "--extended-types-enabled", "--data-dir", data, out)
     with Apache(out) as server:
-        resumed = Client(server.port, client.session, client.password)
-        assert resumed.session == client.session, "the session is gone"
-        compare(before, resumed.dump())
+        resumed = connect(server, client)
+        compare(before, resumed.walk(skip=()))
         # A log to damage: several records, all behind the snapshot, and fewer than the half of snapCount at which the next may begin.
         for number in range(10):
-            resumed.create(f"/tail{number}")
+            resumed.create(f"/tail{number}", b"x")
     return apache, data, out, len(before)
 
 

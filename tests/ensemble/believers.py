@@ -50,7 +50,7 @@ class Line(Client):
         self.deadline = asked + self.timeout_ms / 1000 * 2 / 3
         self.ledger.answered(self.session, self.member, asked)
 
-    def _frame(self) -> bytes:
+    def frame(self) -> bytes:
         while not self.pending:
             now = time.monotonic()
             if now > self.deadline:
@@ -58,7 +58,7 @@ class Line(Client):
             if select.select([self.link], [], [], min(0.1, self.deadline - now))[0]:
                 break
             self.on_open(now)
-        return super()._frame()
+        return super().frame()
 
     def _call(self, op: int, body: bytes, xid: int | None = None) -> Any:
         asked = time.monotonic()

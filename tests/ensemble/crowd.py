@@ -22,7 +22,7 @@ class Person:
         self.number, self.addresses, self.timeout_ms = number, addresses, timeout_ms
         self.ephemeral, self.watched = f"{root}/held/{number}", f"{root}/watched/{number}"
         self.session, self.password, self.last_zxid = 0, bytes(16), 0
-        self.at, self.state, self.link, self.pending = number, OFFLINE, None, b""
+        self.at, self.state, self.link, self.pending = number, OFFLINE, None, bytearray()
         self.begin, self.spoken, self.heard = 0.0, 0.0, 0.0
         self.holding = self.watching = False
         self.fired, self.moves, self.lost = [], 0, False
@@ -102,7 +102,7 @@ class Crowd(threading.Thread):
         person.link.setblocking(False)
         person.link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         error = person.link.connect_ex(person.addresses[person.at % len(person.addresses)])
-        person.state, person.heard, person.pending = CONNECTING, now, b""
+        person.state, person.heard, person.pending = CONNECTING, now, bytearray()
         if error not in (0, errno.EINPROGRESS):
             self.drop(person)
             return
@@ -135,21 +135,16 @@ class Crowd(threading.Thread):
             raise ConnectionError("closed")
         person.pending += chunk
         person.heard = time.monotonic()
-        while len(person.pending) >= 4:
-            size = 4 + int.from_bytes(person.pending[:4], "big")
-            if len(person.pending) < size:
-                return
-            frame, person.pending = person.pending[4:size], person.pending[size:]
+        while (frame := wire.take_frame(person.pending)) is not None:
             if person.state == GREETING:
-                self.greeted(person, wire.Reader(frame))
+                self.greeted(person, frame)
                 if person.link is None:
                     return
             else:
                 self.told(person, wire.Reader(frame))
 
-    def greeted(self, person, reader):
-        reader.int32()
-        timeout, session, password = reader.int32(), reader.int64(), reader.buffer()
+    def greeted(self, person, frame):
+        timeout, session, password, _ = wire.connect_response(frame)
         if timeout <= 0 or session == 0:
             person.lost = person.session != 0
             self.drop(person)

@@ -7,7 +7,6 @@ The server lines name the TLS ports. Each certificate has one purpose, and those
 Each kind of leader commits a reconfiguration, which must leave all TLS ports open. The other checks are those of rolling.py.
 """
 
-import socket
 import ssl
 import subprocess
 import sys
@@ -65,12 +64,7 @@ def make_stores(folder):
 def serves(member, caller):
     context = ssl.create_default_context(cafile=member.cluster.directory / "server-ca.pem")
     context.load_cert_chain(member.cluster.directory / f"{caller}.pem")
-    try:
-        with context.wrap_socket(socket.create_connection((member.host, member.secure_port), 30), server_hostname="localhost") as link:
-            link.sendall(b"ruok")
-            return link.recv(4) == b"imok"
-    except OSError:
-        return False
+    return servers.four_letter_word(member.secure_port, "ruok", 30, member.host, context) == b"imok"
 
 
 def reconfigure_and_check(cluster):

@@ -14,7 +14,7 @@ from cluster import CALM_TICK, Cluster, servers
 from keeper import call, multi
 from member import expect, wait_for
 
-from client import wire
+from client import Connection, wire
 
 BINARY = servers.ringkeeper_binary()
 CREATED, DELETED, CHANGED, CHILDREN = 1, 2, 3, 4
@@ -142,21 +142,18 @@ def announced(member):
 
 
 def wide_xids(member):
-    def exchange(link, xid, op, record):
-        link.sendall(wire.frame(struct.pack(">qi", xid, op) + record))
-        return receive(link)
-
-    def receive(link):
-        return link.recv(struct.unpack(">i", link.recv(4, socket.MSG_WAITALL))[0], socket.MSG_WAITALL)
+    def exchange(xid, op, record):
+        return connection.exchange(struct.pack(">qi", xid, op) + record)
 
     hello = wire.frame(wire.connect_request(version=11))
     with socket.create_connection(member.address) as link:
         link.sendall(hello[:8] + b"\0" + hello[8:])
-        same(receive(link)[:4], wire.int32(11))
+        connection = Connection(link)
+        same(connection.frame()[:4], wire.int32(11))
         for xid, op, record, due in ((2**40 + 1, wire.EXISTS, wire.path_watch("/wide", True), (2**40 + 1, k.NO_NODE)),
                                      (2**31, k.IF_NOT_EXISTS, wire.create("/wide"), (-1, 0))):
-            same(struct.unpack_from(">qqi", exchange(link, xid, op, record))[::2], due)
-        same([struct.unpack_from(">q", it)[0] for it in (receive(link), exchange(link, -2, 11, b""), exchange(link, 2**63 - 1, -11, b""))],
+            same(struct.unpack_from(">qqi", exchange(xid, op, record))[::2], due)
+        same([struct.unpack_from(">q", it)[0] for it in (connection.frame(), exchange(-2, 11, b""), exchange(2**63 - 1, -11, b""))],
              [2**31, -2, 2**63 - 1])
     with socket.create_connection(member.address) as link:
         link.sendall(hello[:8] + b"\1" + hello[8:])

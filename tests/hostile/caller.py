@@ -13,6 +13,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
 
 import wire  # noqa: E402
+from client import Connection  # noqa: E402
 
 _addresses = itertools.count()
 # The judge says here whether an attack must go on beyond its time.
@@ -57,55 +58,18 @@ def connect(port, source="127.66.0.1", patience=5.0):
     return link
 
 
-class Caller:
-    """A connection with a session. Replies wait in the socket until somebody asks for one."""
+class Caller(Connection):
+    """A connection with a session."""
 
     def __init__(self, port, source="127.66.0.1", timeout=10000, session=0, password=bytes(16), patience=5.0):
-        self.link = connect(port, source, patience)
-        self.pending, self.xid = bytearray(), 0
-        self.link.sendall(wire.frame(wire.connect_request(timeout, session, password)))
-        reader = wire.Reader(self.frame())
-        reader.int32()
-        self.timeout, self.session, self.password = reader.int32(), reader.int64(), reader.buffer()
+        super().__init__(connect(port, source, patience))
+        self.timeout, self.session, self.password, _ = self.handshake(timeout, session, password)
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
         self.link.close()
-
-    def request(self, op, body=b""):
-        self.xid += 1
-        return wire.frame(wire.header(self.xid, op) + body)
-
-    def push(self, *requests):
-        """Sends (op, body) pairs in one go and waits for nothing."""
-        self.link.sendall(b"".join(self.request(op, body) for op, body in requests))
-
-    def frame(self):
-        """The next frame, events included."""
-        while len(self.pending) < 4 or len(self.pending) < 4 + int.from_bytes(self.pending[:4], "big"):
-            chunk = self.link.recv(1 << 18)
-            if not chunk:
-                raise ConnectionError("closed by the server")
-            self.pending += chunk
-        size = 4 + int.from_bytes(self.pending[:4], "big")
-        frame = bytes(self.pending[4:size])
-        del self.pending[:size]
-        return frame
-
-    def replies(self, count):
-        """Reads so many frames; the error of the last one."""
-        error = 0
-        for _ in range(count):
-            error = wire.Reader(self.frame(), 12).int32()
-        return error
-
-    def call(self, op, body=b""):
-        """One request and its answer: the error, and a reader behind it. For connections without watches."""
-        self.push((op, body))
-        reader = wire.Reader(self.frame(), 12)
-        return reader.int32(), reader
 
 
 def callers(port, count, **more):

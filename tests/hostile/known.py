@@ -222,20 +222,9 @@ def sessions_of_others(place, seconds):
     """Ids next to one's own, with the password that follows from each: their sessions are closed."""
     with Caller(place.ports[0]) as caller:
         for session in range(caller.session - 1, caller.session - 40, -1):
-            with turned_away, Caller(place.ports[0], session=session, password=password_of(session)) as other:
+            with turned_away, Caller(place.ports[0], session=session, password=wire.derived_password(session)) as other:
                 other.call(wire.CLOSE_SESSION)
 
-
-def password_of(session):
-    """Sixteen bytes of java.util.Random, seeded with the id, as ZooKeeper makes them."""
-    state, password = (session ^ 0xB3415C00 ^ 0x5DEECE66D) & ((1 << 48) - 1), b""
-    for _ in range(4):
-        state = (state * 0x5DEECE66D + 0xB) & ((1 << 48) - 1)
-        password += (state >> 16).to_bytes(4, "little")
-    return password
-
-
-# ---- memory
 
 @attack(heavy=True)
 def replies_nobody_reads(place, seconds):

@@ -11,7 +11,6 @@ Lines are compared in their order, without time and level; sessions are numbered
 import itertools
 import re
 import signal
-import socket
 import sys
 import time
 from pathlib import Path
@@ -22,7 +21,7 @@ sys.path.insert(0, str(HERE.parent / "lib"))
 import comparison  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
-from session import Session  # noqa: E402
+from client import Client  # noqa: E402
 
 CONFIG = "tickTime=2000\nadmin.enableServer=false\naudit.enable=true\nextendedTypesEnabled=true\n"
 OWN = [(wire.ALL, "auth", "")]
@@ -76,9 +75,9 @@ REQUESTS = [
 def lines(target):
     """What one server's audit log says in the end."""
     with servers.Server(target, CONFIG, name="audit") as server:
-        clients = {name: Session(socket.create_connection(("127.0.0.1", server.port), 120)) for name in ("one", "two")}
+        clients = {name: Client(server.address, 40000, patience=120) for name in ("one", "two")}
         for xid, (name, operation, record) in enumerate(REQUESTS, 1):
-            clients[name].ask(wire.header(xid, operation) + record)
+            clients[name].exchange(wire.header(xid, operation) + record)
         time.sleep(0.5)
         server.kill(signal.SIGTERM)
         log = server.directory / "data/zookeeper_audit.log" if target == "ringkeeper" else server.log

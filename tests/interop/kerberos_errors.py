@@ -4,7 +4,7 @@ import base64
 import socket
 
 import wire
-from session import Session
+from client import Connection
 
 
 class Login:
@@ -37,15 +37,16 @@ def play(port, login, steps):
     """A step is a token, or makes one of the login and the server's last token."""
     told, challenge = [], b""
     with socket.create_connection(("127.0.0.1", port), 30) as link:
-        session = Session(link)
+        session = Connection(link)
+        session.handshake(40000)
         try:
             for step in steps:
                 token = step(login, challenge) if callable(step) else step
-                reader = wire.Reader(session.ask(wire.header(1, wire.SASL) + wire.buffer(token)), 12)
-                told.append(reader.int32())
+                error, reader = session.call(wire.SASL, wire.buffer(token))
+                told.append(error)
                 challenge = reader.buffer()
             if told[-1]:
-                session.take(1)
+                session.frame()
             told.append([name for scheme, name in session.identities() if scheme == "sasl"])
         except ConnectionError:
             told.append("closed")

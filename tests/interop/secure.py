@@ -24,7 +24,7 @@ import c_secure  # noqa: E402
 import comparison  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
-from session import Session  # noqa: E402
+from client import Connection  # noqa: E402
 from tls_errors import CERTIFICATES, NEW, OLD, VERSIONS, Caller, context, errors  # noqa: E402
 
 CLIENTS = (None, "client", "rsa", "old", "alone", "expired", "stranger", "revoked")
@@ -61,8 +61,10 @@ def identity(port, name, version):
     try:
         with socket.create_connection(("127.0.0.1", port), 60) as plain, \
                 context(name, version).wrap_socket(plain, server_hostname="localhost") as link:
-            found = Session(link).identities()
-            link.sendall(wire.frame(wire.header(2, wire.CLOSE_SESSION)))
+            session = Connection(link)
+            session.handshake(40000)
+            found = session.identities()
+            session.push((wire.CLOSE_SESSION, b""))
             # The words count connections and sessions, so this one must be over.
             with contextlib.suppress(OSError):
                 while link.recv(65536):
@@ -95,7 +97,7 @@ def words(secure, plain, kind):
             return text.decode()
     with socket.create_connection(("127.0.0.1", secure), 60) as socket_, \
             context("client", NEW).wrap_socket(socket_, server_hostname="localhost") as link:
-        Session(link)
+        Connection(link).handshake(40000)
         for name, port, wrap in (("TLS", secure, True), ("plain", plain, False)):
             yield f"{kind} cons by {name}: sessions", ask(port, b"cons", wrap).count("sid=0x")
             yield f"{kind} stat by {name}: clients", ask(port, b"stat", wrap).count("queued=")

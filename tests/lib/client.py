@@ -1,7 +1,8 @@
-"""A plain client: one connection, one request at a time or a pipeline of them, and the session moves to another server when told to.
+"""The raw client. A `Connection` sends what a test tells it to, and a `Client` is a session on top of that.
 
-Unlike kazoo it takes its watches along (SetWatches with the last zxid it saw), never retries on its own, and checks on every reply
-what each client may rely on: answers in order, and a zxid that never goes back within the session, on whatever server.
+A `Client` has one request at a time or a pipeline of them, and its session moves to another server when told to. Unlike kazoo it takes
+its watches along (SetWatches with the last zxid it saw), never retries on its own, and checks on every reply what each client may rely
+on: answers in order, and a zxid that never goes back within the session, on whatever server.
 """
 
 import socket
@@ -24,13 +25,68 @@ class Refused(Exception):
         self.error = error
 
 
-class Client:
+class Connection:
+    """Frames on a socket, with or without TLS. It checks nothing, and replies wait in the socket until somebody asks for one."""
+
+    def __init__(self, link):
+        self.link, self.xid, self.pending = link, 0, bytearray()
+
+    def receive(self):
+        """Reads once, and keeps what came in `pending`."""
+        chunk = self.link.recv(1 << 18)
+        if not chunk:
+            raise ConnectionError("closed by the server")
+        self.pending += chunk
+
+    def frame(self):
+        """The payload of the next frame, events included."""
+        while (payload := wire.take_frame(self.pending)) is None:
+            self.receive()
+        return payload
+
+    def exchange(self, payload):
+        self.link.sendall(wire.frame(payload))
+        return self.frame()
+
+    def handshake(self, *fields, **more):
+        """Takes the arguments of `wire.connect_request`, and returns the fields of `wire.connect_response`."""
+        return wire.connect_response(self.exchange(wire.connect_request(*fields, **more)))
+
+    def request(self, op, body=b""):
+        """The frame of a request with the next xid."""
+        self.xid += 1
+        return wire.frame(wire.header(self.xid, op) + body)
+
+    def push(self, *requests):
+        """Sends (op, body) pairs in one go and waits for nothing."""
+        self.link.sendall(b"".join(self.request(op, body) for op, body in requests))
+
+    def replies(self, count):
+        """Reads so many frames; the error of the last one."""
+        error = 0
+        for _ in range(count):
+            error = wire.Reader(self.frame(), 12).int32()
+        return error
+
+    def call(self, op, body=b""):
+        """One request and its answer: the error, and a reader behind it. For connections without watches."""
+        self.push((op, body))
+        reader = wire.Reader(self.frame(), 12)
+        return reader.int32(), reader
+
+    def identities(self):
+        """The server's answer to whoAmI, as (scheme, id) pairs."""
+        _, reader = self.call(wire.WHO_AM_I)
+        return sorted((reader.string(), reader.string()) for _ in range(reader.int32()))
+
+
+class Client(Connection):
     """One session. `address` is (host, port); `read_only` puts up with a server without a leader, `served_read_only` says it is one."""
 
     def __init__(self, address, timeout_ms=20000, patience=20.0, connect=True, read_only=False):
+        super().__init__(None)
         self.timeout_ms, self.patience = timeout_ms, patience
         self.session, self.password, self.last_zxid = 0, bytes(16), 0
-        self.link, self.xid, self.pending = None, 0, b""
         self.read_only, self.served_read_only = read_only, False
         self.events = []
         self.watched = {"data": set(), "exist": set(), "child": set()}
@@ -56,20 +112,15 @@ class Client:
             try:
                 self.link = self.open_socket(address)
                 self.link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                self.pending = b""
-                self.link.sendall(wire.frame(wire.connect_request(self.timeout_ms, self.session, self.password, self.last_zxid,
-                                                                   read_only=self.read_only)))
-                answer = self._frame()
+                self.pending = bytearray()
+                timeout, session, password, self.served_read_only = self.handshake(
+                    self.timeout_ms, self.session, self.password, self.last_zxid, read_only=self.read_only)
                 break
             except (OSError, ConnectionError):
                 self.drop()
                 if not retry or time.monotonic() > deadline:
                     raise
                 time.sleep(0.02)
-        reader = wire.Reader(answer)
-        reader.int32()
-        timeout, session, password = reader.int32(), reader.int64(), reader.buffer()
-        self.served_read_only = reader.boolean()
         if timeout <= 0 or session == 0:
             self.drop()
             raise SessionLost(f"{self.session:#x}")
@@ -97,20 +148,10 @@ class Client:
 
     # ---- frames
 
-    def _frame(self):
-        while len(self.pending) < 4 or len(self.pending) < 4 + int.from_bytes(self.pending[:4], "big"):
-            chunk = self.link.recv(1 << 18)
-            if not chunk:
-                raise ConnectionError("closed by the server")
-            self.pending += chunk
-        size = 4 + int.from_bytes(self.pending[:4], "big")
-        frame, self.pending = self.pending[4:size], self.pending[size:]
-        return frame
-
     def _reply(self, expected):
         """The reply with this xid; events before it are kept in order."""
         while True:
-            reader = wire.Reader(self._frame())
+            reader = wire.Reader(self.frame())
             xid, zxid, error = reader.int32(), reader.int64(), reader.int32()
             if xid == -1:
                 kind, _, path = reader.int32(), reader.int32(), reader.string()
@@ -208,9 +249,8 @@ class Client:
             frames = []
             while at < len(requests) and len(waiting) < window:
                 kind, path, data = requests[at]
-                self.xid += 1
                 op, body = (wire.SET_DATA, wire.set_data(path, data)) if kind == "set" else (wire.CREATE, wire.create(path, data))
-                frames.append(wire.frame(wire.header(self.xid, op) + body))
+                frames.append(self.request(op, body))
                 waiting.append((self.xid, kind, path))
                 at += 1
             if frames:
@@ -232,8 +272,7 @@ class Client:
                 operations.append((wire.CREATE, wire.create(f"{root}/{number // fanout}")))
             operations.append((wire.CREATE, wire.create(f"{root}/{number // fanout}/{number % fanout}", data)))
             if len(operations) >= batch or number == count - 1:
-                self.xid += 1
-                self.link.sendall(wire.frame(wire.header(self.xid, wire.MULTI) + wire.multi(*operations)))
+                self.push((wire.MULTI, wire.multi(*operations)))
                 waiting.append(self.xid)
                 operations = []
             while len(waiting) > 8 or (number == count - 1 and waiting):

@@ -219,13 +219,14 @@ def use_venv():
         os.execv(python, [str(python), *sys.argv])
 
 
-def four_letter_word(port, word, timeout=5.0, host="127.0.0.1"):
-    """Sends a raw word and returns everything the server says until it closes (b"" when it says nothing)."""
+def four_letter_word(port, word, timeout=5.0, host="127.0.0.1", tls=None):
+    """Sends a raw word and returns everything the server says until it closes (b"" when it says nothing). `tls` is an SSLContext."""
     if isinstance(word, str):
         word = word.encode()
     answer = b""
     try:
-        with socket.create_connection((host, port), timeout=timeout) as link:
+        with socket.create_connection((host, port), timeout=timeout) as plain, \
+                tls.wrap_socket(plain, server_hostname="localhost") if tls else plain as link:
             link.sendall(word)
             while chunk := link.recv(65536):
                 answer += chunk

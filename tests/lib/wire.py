@@ -77,6 +77,15 @@ def connect_request(timeout=30000, session=0, password=bytes(16), last_zxid=0, v
     return body if read_only is None else body + boolean(read_only)
 
 
+def derived_password(session):
+    """The 16 bytes that java.util.Random gives for a session id. Apache makes its passwords so."""
+    seed, password = (session ^ 0xB3415C00 ^ 0x5DEECE66D) % 2**48, b""
+    for _ in range(4):
+        seed = (seed * 0x5DEECE66D + 0xB) % 2**48
+        password += struct.pack("<I", seed >> 16)
+    return password
+
+
 def create(path, data=b"", acl=OPEN, flags=0):
     return string(path) + buffer(data) + acl_vector(acl) + int32(flags)
 
@@ -135,6 +144,22 @@ def multi(*operations, end=True):
 
 class Malformed(Exception):
     """A reply that is not what its record says."""
+
+
+def take_frame(pending):
+    """Cuts the first frame off a bytearray, and returns its payload; None while it is incomplete."""
+    end = 4 + int.from_bytes(pending[:4], "big")
+    if len(pending) < end:
+        return None
+    payload = bytes(pending[4:end])
+    del pending[:end]
+    return payload
+
+
+def connect_response(payload):
+    """The timeout, the session, its password, and whether the server is read-only."""
+    reader = Reader(payload, 4)
+    return reader.int32(), reader.int64(), reader.buffer(), reader.boolean()
 
 
 class Reader:

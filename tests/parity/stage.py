@@ -238,7 +238,7 @@ class Link(Requests):
             stage.sessions[session] = password
             stage.writes += 1
             self.seen = stage.writes
-        kind = "derived" if password == derived_password(session) else "zeros" if password == bytes(16) else password.hex()
+        kind = "derived" if password == wire.derived_password(session) else "zeros" if password == bytes(16) else password.hex()
         stage.note(f"{self.name} connect {shown}", f"version {version} timeout {timeout} session {stage.session_name(session)} "
                                                   f"password {kind} read-only {rest.hex() or 'absent'}")
         return answer
@@ -381,13 +381,3 @@ class Link(Requests):
             return
         self.send(wire.PING, xid=-2, label=label)
         self.receive()
-
-
-def derived_password(session):
-    """The 16 bytes java.util.Random gives for a session id: sessions must survive a move to another server."""
-    seed = ((session ^ 0xB3415C00) ^ 0x5DEECE66D) & ((1 << 48) - 1)
-    password = b""
-    for _ in range(4):
-        seed = (seed * 0x5DEECE66D + 0xB) & ((1 << 48) - 1)
-        password += struct.pack("<I", (seed >> 16) & 0xFFFFFFFF)
-    return password

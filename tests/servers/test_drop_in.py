@@ -68,7 +68,7 @@ def test_a_smaller_maxbuffer_refuses_no_committed_data(ensemble, ringkeeper):
 def race(follower, other, before):
     """Two connections of a session write with one xid. Returns the error that the old one gets for its missing znode, if any."""
     def request(xid, op, record):
-        return wire.frame(struct.pack(">ii", xid, op) + record)
+        return wire.frame(wire.header(xid, op) + record)
 
     old, new = follower.connect(), other.connect(connect=False)
     new.session, new.password = old.session, old.password
@@ -76,7 +76,7 @@ def race(follower, other, before):
     with old.link, new.link, contextlib.suppress(ConnectionError):
         new.link.sendall(request(1, wire.EXISTS, wire.path_watch("/")) + request(2, wire.SET_DATA, wire.set_data("/")))
         old.link.sendall(request(1, *before) + request(2, wire.SET_DATA, wire.set_data("/missing")))
-        return [struct.unpack_from(">12xi", client._frame())[0] for client in (new, new, old, old)][-1]
+        return [struct.unpack_from(">12xi", client.frame())[0] for client in (new, new, old, old)][-1]
     return None
 
 
@@ -98,7 +98,7 @@ def test_a_multi_read_of_200_000_paths_and_256_mb_is_served(ensemble):
         def read(paths):
             """The error, and the length of the reply."""
             record = wire.multi(*[(wire.GET_DATA, wire.path_watch(path)) for path in paths])
-            client.link.sendall(wire.frame(struct.pack(">ii", 1, wire.MULTI_READ) + record))
+            client.link.sendall(wire.frame(wire.header(1, wire.MULTI_READ) + record))
             with client.link.makefile("rb") as link:
                 length, error = struct.unpack(">i12xi", link.read(20))
                 return error, len(link.read(length - 16))

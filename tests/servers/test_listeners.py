@@ -26,12 +26,7 @@ class Reconfigured(Server):
 def tls_word(port, word="srvr"):
     context = ssl.create_default_context(cafile=CERTIFICATES / "authority.pem")
     context.load_cert_chain(CERTIFICATES / "client.pem")
-    try:
-        with socket.create_connection(("127.0.0.1", port), 30) as raw, context.wrap_socket(raw, server_hostname="localhost") as link:
-            link.sendall(word.encode())
-            return link.makefile().read()
-    except OSError:
-        return ""
+    return servers.four_letter_word(port, word, 30, tls=context).decode()
 
 
 def serves_tls(port):

@@ -8,6 +8,7 @@ import sys
 import urllib.request
 
 import pytest
+import wire
 from fixture import Server, servers, wait_for
 
 # isort: split
@@ -16,18 +17,10 @@ from client import Client, SessionLost
 sys.path.append(str(servers.REPOSITORY / "tests/install"))
 
 
-def apaches_password(session):
-    state, password = (session ^ 0xB3415C00 ^ 0x5DEECE66D) % 2**48, b""
-    for _ in range(4):
-        state = (state * 0x5DEECE66D + 11) % 2**48
-        password += (state >> 16).to_bytes(4, "little")
-    return password
-
-
 def is_protected(member):
     """Whether a new session there has a password other than Apache's."""
     with member.connect() as client:
-        return client.password != apaches_password(client.session)
+        return client.password != wire.derived_password(client.session)
 
 
 def await_protection(cluster):
@@ -121,7 +114,7 @@ def test_a_stranger_cannot_resume_a_session(ensemble, settings):
             == [member.data / "ringkeeper/session-secret"]
         stranger = Client(None, connect=False)
         stranger.session = sessions.clients[0].session
-        stranger.password = apaches_password(stranger.session)
+        stranger.password = wire.derived_password(stranger.session)
         with pytest.raises(SessionLost):
             stranger.connect(member.address)
     sessions.tour()
@@ -182,7 +175,7 @@ def test_none_suspends_the_secret_and_a_configured_one_replaces_it(ensemble):
     cluster[1].restart()
     await_finding(cluster[2], "server 1: ringkeeper.sessionSecret=none")
     sessions.step()
-    assert all(it.password == apaches_password(it.session) for it in sessions.clients)
+    assert all(it.password == wire.derived_password(it.session) for it in sessions.clients)
     cluster[1].settings = usual
     cluster[1].restart()
     await_protection(cluster)
@@ -216,7 +209,7 @@ def test_none_on_one_member_prepares_all_clients_for_apache(ensemble, tmp_path):
     for member, client in zip(others, clients, strict=True):
         wait_for(f"{member} closes the connection", lambda: f"{client.session:x}" not in member.word("cons"), 30)  # noqa: B023
         client.connect(member.address)
-        assert client.password == apaches_password(client.session)
+        assert client.password == wire.derived_password(client.session)
     assert "as expired" not in export("prepared")
 
 
@@ -257,4 +250,4 @@ def test_a_rolling_upgrade_from_the_last_release_and_back(ensemble, tmp_path):
             member.binary = binary
             member.restart()
         sessions.step()
-    assert all(it.password != apaches_password(it.session) for it in sessions.clients)
+    assert all(it.password != wire.derived_password(it.session) for it in sessions.clients)

@@ -38,7 +38,7 @@ def test_a_client_that_only_sends_or_only_takes_bytes_keeps_its_session(ensemble
     member = ensemble(voters, **SHORT_SESSIONS)[1]
     holder = Downloader(member, count)
     for _ in range(4 * TIMEOUT_S):
-        holder.send(wire.PING) if only == "pings" else holder._frame()
+        holder.send(wire.PING) if only == "pings" else holder.frame()
         time.sleep(0.5)
     with member.connect() as rival:
         assert rival.exists("/lock")
@@ -53,7 +53,7 @@ def test_no_reply_leaves_after_the_session_has_expired(ensemble, voters, count):
     with pytest.raises(ConnectionResetError):
         # The client's own buffer holds less than that.
         for _ in range(5):
-            holder._frame()
+            holder.frame()
 
 
 def test_kazoo_reads_and_writes_large_values_from_many_threads(ensemble):

@@ -3,15 +3,15 @@
 import contextlib
 import socket
 import ssl
-import struct
 import subprocess
 import time
 
 import pytest
+import wire
 from desk import Desk, metric
 from fixture import servers, wait_for
 
-CONNECT = struct.pack(">iiqiqi16s?", 45, 0, 0, 40_000, 0, 16, b"", False)
+CONNECT = wire.frame(wire.connect_request(40_000))
 SCRAPE = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n"
 PROXY = "127.0.0.9"
 

@@ -114,7 +114,7 @@ class Session:
         self.link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
         self.link.connect_ex(self.member.address)
         self.load.selector.register(self.link, selectors.EVENT_READ, self)
-        self.input, self.xid, self.is_closing = b"", 0, False
+        self.input, self.xid, self.is_closing = bytearray(), 0, False
         self.output = bytearray(wire.frame(wire.connect_request(self.timeout_s * 1000, self.id, self.password, self.last_zxid)))
         self._flush()
 
@@ -173,19 +173,17 @@ class Session:
             self.load.broken_connections += self.stream is not None and not self.is_closing
             self.disconnect()
             return
-        data, at = self.input + chunk, 0
-        while self.link and (end := at + 4 + int.from_bytes(data[at:at + 4], "big")) <= len(data):
-            frame, at = data[at + 4:end], end
+        self.input += chunk
+        while self.link and (frame := wire.take_frame(self.input)) is not None:
             if self.stream is None:
-                self._on_handshake(wire.Reader(frame))
+                self._on_handshake(frame)
             elif frame.startswith(EVENT_XID):
                 self._on_event(decode_event(frame))
             else:
                 self._on_reply(wire.Reader(frame))
-        self.input = data[at:]
 
-    def _on_handshake(self, reader):
-        _, timeout_ms, self.id, self.password = reader.int32(), reader.int32(), reader.int64(), reader.buffer()
+    def _on_handshake(self, frame):
+        timeout_ms, self.id, self.password, _ = wire.connect_response(frame)
         if timeout_ms <= 0:
             self.forget()
             self.disconnect()

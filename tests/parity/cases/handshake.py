@@ -109,11 +109,10 @@ def wrong_password_live(s):
 
 @case("an unknown session is answered as expired", "H-14")
 def unknown(s):
-    from stage import derived_password
     for session in (1, 0x1234567812345678, -1, -2, 0x0100000000000001):
         b = s.link("b")
         s.names[session] = f"invented {session:x}"
-        b.handshake(session=session, password=derived_password(session))
+        b.handshake(session=session, password=wire.derived_password(session))
         b.note_fate("after the refusal", 3.0)
 
 
