@@ -12,6 +12,7 @@ from pathlib import Path
 import subtrees
 from desk import SUPER, Desk, http
 from fixture import Ensemble, servers
+from relay import Relay
 
 COMMANDS = [
     "shell ls /t", "shell ls -l /t", "shell cat /t", "shell stat /t", "shell put /t value", "shell touch /t", "shell tree /t",
@@ -51,7 +52,7 @@ def measure(shape, count, delay):
         with member.connect() as client:
             subtrees.fill(client, subtrees.paths(shape, count))
         ports = member.client_port, int(member.admin.partition(":")[2])
-        server, admin = (subtrees.Relay(port, delay).address if delay else f"127.0.0.1:{port}" for port in ports)
+        server, admin = (Relay(port, delay=delay).address if delay else f"127.0.0.1:{port}" for port in ports)
         variables = SUPER | {"RINGKEEPER_SERVER": server, "RINGKEEPER_ADMIN": admin}
         caller = types.SimpleNamespace(admin=admin, data=Path(member.data))
         for route in routes(member):

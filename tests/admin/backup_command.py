@@ -11,7 +11,6 @@ import socket
 import struct
 import subprocess
 import tempfile
-import threading
 import time
 import zlib
 from datetime import datetime
@@ -19,7 +18,7 @@ from pathlib import Path
 
 from backups import fill, tree
 from kazoo.security import make_acl, make_digest_acl
-from lib import servers
+from lib import relay, servers
 from rig import APACHES_RULE, CERTIFICATES, NO_RATE_LIMIT, PATIENCE, STORES, Server, ensemble, serving, until
 
 NAMED = "ringkeeper.consoleMembers={admins}\n"
@@ -51,20 +50,19 @@ def folder():
         yield Path(name)
 
 
-class Relay:
+class Tamperer(relay.Listener):
     """Stands before an admin port, and changes its answers to the command snapshot."""
 
     def __init__(self, server, change):
-        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.target, self.change = server.admin, change
+        super().__init__()
         self.admin, self.port = self.listener.getsockname()[1], server.port
-        threading.Thread(target=self.serve, args=(server.admin, change), daemon=True).start()
 
-    def serve(self, port, change):
-        while True:
-            with self.listener.accept()[0] as near, socket.create_connection(("127.0.0.1", port)) as far, contextlib.suppress(OSError):
-                far.sendall(request := near.recv(65536))
-                answer = far.makefile("rb").read()
-                near.sendall(change(answer) if b"/snapshot" in request else answer)
+    def serve(self, near):
+        with socket.create_connection(("127.0.0.1", self.target)) as far:
+            far.sendall(request := near.recv(65536))
+            answer = far.makefile("rb").read()
+            near.sendall(self.change(answer) if b"/snapshot" in request else answer)
 
 
 def flipped(data, at):
@@ -131,8 +129,8 @@ def test_bad_days_hurt_neither_the_earlier_backup_nor_the_server():
         before = tree(server)
         backup("save", file, via=[server], fails=["earlier backup is unchanged", "too large", "RK7010"], **files_up_to(9000))
         for change, why in (lambda it: it[:9000], "ended"), (lambda it: it[:-21], "ended"), (lambda it: flipped(it, 9000), "checksum"):
-            backup("save", file, via=[Relay(server, change)], fails=["earlier backup is unchanged", why])
-            backup("save", "-", via=[Relay(server, change)], fails=["discard", why])
+            backup("save", file, via=[Tamperer(server, change)], fails=["earlier backup is unchanged", why])
+            backup("save", "-", via=[Tamperer(server, change)], fails=["discard", why])
         assert list(here.iterdir()) == [file] and file.read_bytes() == good
         with open("/dev/full", "wb") as full:
             backup("save", "-", via=[server], stdout=full, fails=["No space left"])

@@ -1,20 +1,24 @@
-"""Makes a member's links long and thin. Needs root and /dev/net/tun.
+"""What stands between a server and those who call it.
+
+A `Relay` passes TCP connections on, and can delay, lose or cut what they carry. `far` makes a member's links long and thin:
 
     with far(cluster, round_trip_ms=80, mbit=100): ...
 
-A process in the member's namespace takes its IP packets to the others from a TUN device, and sends them on later. So TCP sees the
-delay, the cuts of `network.py` still work, and clients stay near.
+It needs root and /dev/net/tun. A process in the member's namespace takes its IP packets to the others from a TUN device, and sends them on
+later. So TCP sees the delay, the cuts of `network.py` still work, and clients stay near.
 """
 
 import collections
 import contextlib
 import fcntl
 import os
+import queue
 import select
 import socket
 import struct
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -25,6 +29,102 @@ TLS = (f"sslQuorum=true\nssl.quorum.hostnameVerification=false\nfips-mode=false\
        f"ssl.quorum.trustStore.location={CERTIFICATES}/trust.jks\nssl.quorum.keyStore.password=secret\nssl.quorum.trustStore.password=secret\n")
 # A full link drops what would wait longer.
 QUEUE_SECONDS = 0.1
+
+
+class Listener:
+    """A free port on loopback. A subclass has `serve(link)`, which gets a thread for each connection. An OSError ends the connection."""
+
+    def __init__(self):
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.address, self.is_closed = f"127.0.0.1:{self.listener.getsockname()[1]}", False
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self):
+        with self.listener, contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=self.attend, args=[self.listener.accept()[0]], daemon=True).start()
+
+    def attend(self, link):
+        with link, contextlib.suppress(OSError):
+            link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self.serve(link)
+
+    def close(self):
+        """Refuses new connections."""
+        self.is_closed = True
+        hang_up(self.listener)
+
+
+class Relay(Listener):
+    """A way to a port on loopback, from the address `source`. While `is_silent` it carries nothing.
+
+    It loses the answer to the first request that has the bytes `loses`, and ends that connection. It delays each request by `delay`
+    seconds. `round_trips` is the longest chain of requests in which each left after an answer to the one before. Machine load can only
+    lower it.
+    """
+
+    def __init__(self, port, loses=None, *, delay=0, source=""):
+        self.target, self.loses, self.delay, self.source = port, loses, delay, source
+        self.is_silent, self.doomed, self.sockets, self.round_trips = False, None, [], 0
+        super().__init__()
+
+    def on_request(self, data):
+        """Sees a client's bytes before they are passed on. An OSError ends the connection instead."""
+
+    def serve(self, client):
+        with socket.create_connection(("127.0.0.1", self.target), source_address=(self.source, 0)) as server:
+            server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self.sockets += client, server
+            (answering := threading.Thread(target=self.carry, args=[self.answers(server), client], daemon=True)).start()
+            requests = self.requests(client, server)
+            self.carry(self.delayed(requests) if self.delay else requests, server)
+            answering.join()
+
+    def requests(self, client, server):
+        # A delayed request is read at once if possible, so that it counts as one round trip.
+        while data := client.recv(1 << 20 if self.delay else 1 << 16):
+            self.on_request(data)
+            if self.loses and self.loses in data:
+                self.loses, self.doomed = None, server
+            yield data
+
+    def answers(self, server):
+        while (data := server.recv(1 << 16)) and server is not self.doomed:
+            yield data
+
+    def delayed(self, requests):
+        def take():
+            with contextlib.suppress(OSError):
+                for data in requests:
+                    flying.put((time.monotonic() + self.delay, self.round_trips + 1, data))
+            flying.put(None)
+
+        flying = queue.SimpleQueue()
+        threading.Thread(target=take, daemon=True).start()
+        for due, trip, data in iter(flying.get, None):
+            time.sleep(max(0, due - time.monotonic()))
+            self.round_trips = max(self.round_trips, trip)
+            yield data
+
+    def carry(self, pieces, target):
+        with contextlib.suppress(OSError):
+            for data in pieces:
+                if not self.is_silent:
+                    target.sendall(data)
+        if not self.is_silent:
+            hang_up(target)
+
+    def cut(self, is_silent=False):
+        """Ends all connections."""
+        ends, self.sockets, self.is_silent = self.sockets, [], is_silent
+        for end in ends:
+            hang_up(end)
+
+
+def hang_up(link):
+    """Unlike `close`, it also wakes a thread that waits on the socket."""
+    with contextlib.suppress(OSError):
+        link.shutdown(socket.SHUT_RDWR)
 
 
 @contextlib.contextmanager

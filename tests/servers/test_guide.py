@@ -10,7 +10,6 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
-from types import SimpleNamespace
 
 import manual
 import pytest
@@ -18,7 +17,7 @@ from fixture import Ensemble, servers, wait_for
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 from kazoo.security import make_digest_acl_credential
-from rig import Line
+from relay import Relay
 
 PAGES = ["model", "sessions", "locks", "leaders", "discovery", "testing"]
 SETTINGS = f"DigestAuthenticationProvider.superDigest={make_digest_acl_credential('super', 'secret')}\n"
@@ -73,7 +72,7 @@ class Reader:
         self.zk.start(60)
         stack.callback(self.zk.stop)
 
-    def start(self, name: str, *arguments: str, through: Line | None = None) -> Program:
+    def start(self, name: str, *arguments: str, through: Relay | None = None) -> Program:
         def prepare() -> None:
             servers.die_with_parent()
             # A background job inherits that Ctrl-C is ignored.
@@ -92,8 +91,8 @@ class Reader:
     def follow(self, page: str) -> None:
         manual.follow(manual.of_test(page, __file__), cwd=self.directory, env=self.environment)
 
-    def line(self, loses: bytes | None = None) -> Line:
-        return Line(SimpleNamespace(port=self.members.followers()[0].client_port), loses)
+    def line(self, loses: bytes | None = None) -> Relay:
+        return Relay(self.members.followers()[0].client_port, loses)
 
     def await_children(self, path: str, count: int) -> None:
         wait_for(f"{path} has {count} children", lambda: self.zk.exists(path).numChildren == count, 40)

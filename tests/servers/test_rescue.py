@@ -15,6 +15,7 @@ import pytest
 from desk import SUPER, Desk, admin_key, http, metric
 from fixture import datasets, wait_for
 from polling import readable
+from relay import Relay
 
 from client import Refused, wire
 
@@ -160,22 +161,18 @@ def test_the_past_survives_a_snapshot_on_every_member_and_the_others_fill_each_g
     wait_for("the earlier files go", lambda: not list(three[1].data.glob("ringkeeper/earlier/*")), 30)
 
 
-def relay_unless_the_history_is_asked(caller, member):
-    """Stands before the member's admin port for one connection. Returns whether it has passed everything on."""
-    # A caller that leaves an answer unread resets the connection.
-    with socket.create_connection(member.admin.split(":")) as port, contextlib.suppress(ConnectionError):
-        while data := (source := readable(caller, port)[0]).recv(1 << 16):
-            if data.startswith(b"GET /api/"):
-                return False
-            (port if source is caller else caller).sendall(data)
-    return True
+class WithoutHistory(Relay):
+    """Stands before the member's admin port. A request for the history ends the connection, and with `dies` the port as well."""
 
+    def __init__(self, member, dies=False):
+        self.dies = dies
+        super().__init__(int(member.admin.partition(":")[2]))
 
-def relay_until_the_history_is_asked(listener, member):
-    while True:
-        with listener.accept()[0] as caller:
-            if not relay_unless_the_history_is_asked(caller, member):
-                return listener.close()
+    def on_request(self, data):
+        if data.startswith(b"GET /api/"):
+            if self.dies:
+                self.close()
+            raise ConnectionError
 
 
 # What a caller gets before its connection ends. `None`: the request stays unread, which resets the connection.
@@ -187,21 +184,18 @@ FAILURES = {
 }
 
 
-def relay_after_one_failure(listener, member, answer):
-    with listener.accept()[0] as caller:
-        readable(caller)
-        if answer is not None:
-            caller.recv(1 << 16)
-            caller.sendall(answer)
-    while True:
-        with listener.accept()[0] as caller:
-            relay_unless_the_history_is_asked(caller, member)
+class FailsOnce(WithoutHistory):
+    def __init__(self, member, failure):
+        self.answer, self.has_failed = FAILURES[failure], threading.Lock()
+        super().__init__(member)
 
-
-def admin_port_that_fails_once(member, failure):
-    listener = socket.create_server(("127.0.0.1", 0))
-    threading.Thread(target=relay_after_one_failure, args=[listener, member, FAILURES[failure]], daemon=True).start()
-    return f"127.0.0.1:{listener.getsockname()[1]}"
+    def serve(self, client):
+        if not self.has_failed.acquire(blocking=False):
+            return super().serve(client)
+        readable(client)
+        if self.answer is not None:
+            client.recv(1 << 16)
+            client.sendall(self.answer)
 
 
 @pytest.mark.parametrize("failure", FAILURES)
@@ -213,13 +207,13 @@ def test_a_member_that_failed_its_first_probe_still_names_the_others(operated, f
         created = client.create("/app")[1].czxid
     for member in three.members:
         wait_until_noted(member, created)
-    assert "create" in desk.run("history", "/app", "--admin", admin_port_that_fails_once(three[1], failure))
+    assert "create" in desk.run("history", "/app", "--admin", FailsOnce(three[1], failure).address)
 
 
 @pytest.mark.parametrize("failure", ["closed", "truncated", "bad gateway"])
 def test_a_continuous_backup_begins_after_one_broken_answer(operated, tmp_path, failure):
     desk, one = operated()
-    with following(desk, tmp_path / "backup", "--admin", admin_port_that_fails_once(one[1], failure)):
+    with following(desk, tmp_path / "backup", "--admin", FailsOnce(one[1], failure).address):
         desk.run("shell", "create", "/app")
         wait_until_saved(desk, tmp_path / "backup", "/app")
 
@@ -228,11 +222,10 @@ def test_an_undo_asks_the_others_when_its_member_dies(operated):
     desk, three = operated(3)
     desk.run("shell", "create", "/app", "value")
     desk.run("shell", "rm", "/app")
-    listener = socket.create_server(("127.0.0.1", 0))
-    admin = f"127.0.0.1:{listener.getsockname()[1]},{three[2].admin},{three[3].admin}"
-    threading.Thread(target=relay_until_the_history_is_asked, args=[listener, three[1]], daemon=True).start()
+    first = WithoutHistory(three[1], dies=True)
+    admin = f"{first.address},{three[2].admin},{three[3].admin}"
     assert "1 created" in desk.run("undo", "/app", "--yes", "--admin", admin)
-    assert listener.fileno() == -1, "the first member was asked"
+    assert first.is_closed, "the first member was asked"
 
 
 def test_an_undo_does_not_believe_a_member_that_is_cut_off(operated):

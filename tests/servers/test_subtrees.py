@@ -7,6 +7,7 @@ import re
 import pytest
 import subtrees
 from desk import Desk
+from relay import Relay
 
 
 def without_progress(said):
@@ -57,7 +58,7 @@ def test_round_trips_follow_the_size_and_the_depth(ensemble, shape, most):
     with server.connect() as client:
         subtrees.fill(client, subtrees.paths(shape, 5000))
     for words in ["tree", "/t"], ["cp", "-r", "/t", "/u"], ["diff", "/t", "/u"], ["rm", "-r", "-y", "/u"]:
-        relay = subtrees.Relay(server.client_port, 0.02)
+        relay = Relay(server.client_port, delay=0.02)
         desk.run("shell", "-s", relay.address, *words)
         assert 3 < relay.round_trips <= most, words
 
@@ -68,7 +69,7 @@ def test_a_long_series_of_small_requests_has_many_in_flight(ensemble):
     with server.connect() as client:
         subtrees.fill(client, subtrees.paths("wide", 10_000))
     for words in ["ls", "-l", "/t"], ["acl", "-r", "-y", "/t", "world:anyone:cdrwa"]:
-        relay = subtrees.Relay(server.client_port, 0.02)
+        relay = Relay(server.client_port, delay=0.02)
         desk.run("shell", "-s", relay.address, *words)
         assert 3 < relay.round_trips <= 65, words
 

@@ -6,7 +6,8 @@ from base64 import b64decode
 from pathlib import Path
 
 from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_acl, make_digest_acl
-from rig import Line, has, same, servers
+from relay import Relay
+from rig import has, same, servers
 
 BYTES = bytes(range(256))
 OWNER, OWNED = {"RINGKEEPER_USER": "owner", "RINGKEEPER_PASSWORD": "word"}, [make_digest_acl("owner", "word", all=True)]
@@ -144,7 +145,7 @@ def sync_protects_a_value_before_it_writes_it(rig):
     for root, acl in ("/early", OWNED), ("/frozen", [make_digest_acl("owner", "word", read=True, admin=True)]):
         rig.put({f"{root}/to": b"old"})
         rig.zk.create(f"{root}/from", b"planted", acl)
-        line = Line(rig, loses=b"planted")
+        line = Relay(rig.port, loses=b"planted")
         has(rig.shell("sync", "-y", f"{root}/from", f"zk://{line.address}{root}/to", code=7, **OWNER).err, "temporary ACL")
         same(rig.zk.get(f"{root}/to")[0], b"planted")
         rig.shell("cat", f"{root}/to", code=6)

@@ -2,7 +2,8 @@
 
 import skips
 from realm import Realm
-from rig import CERTIFICATES, LOGINS, SASL, Line, Running, has, servers
+from relay import Relay
+from rig import CERTIFICATES, LOGINS, SASL, Running, has, servers
 
 
 def passwords(rig):
@@ -10,7 +11,7 @@ def passwords(rig):
     rig.shell("--login", "sasl", "--user", "me", "ls", RINGKEEPER_PASSWORD="wrong", code=6)
     has(rig.shell("--login", "sasl", "--user", "me", "whoami", RINGKEEPER_PASSWORD="my secret").out, "sasl\tme")
     # The next connection has the same identities.
-    line = Line(rig)
+    line = Relay(rig.port)
     cli = Running(rig, ["zkCli.sh", "-server", line.address], CLIENT_JVMFLAGS=f"-Djava.security.auth.login.config={LOGINS}/client.conf")
     cli.send("addauth digest you:secret\nsync /\n")
     cli.says("Sync is OK")

@@ -7,7 +7,8 @@ from json import dumps, load, loads
 
 from kazoo.client import KazooClient
 from kazoo.security import READ_ACL_UNSAFE, make_acl, make_digest_acl
-from rig import Line, expect, has, same, servers, until
+from relay import Relay
+from rig import expect, has, same, servers, until
 from terminal import Terminal
 
 SUPER = {"RINGKEEPER_USER": "super", "RINGKEEPER_PASSWORD": "secret"}
@@ -216,7 +217,7 @@ def undo_that_stops_halfway(rig):
     rig.zk.set("/half/z/x", b"new")
     has(run(rig, *undo, code=6).err, "setData /half/z/x: an access rule or the ACL does not allow it; nothing was changed.*RK8021")
     same(rig.zk.get_children("/half"), ["z"])
-    line = Line(rig, loses=b"/half/0\x00\x09\x27\xc0")  # The path, and the length of its value.
+    line = Relay(rig.port, loses=b"/half/0\x00\x09\x27\xc0")  # The path, and the length of its value.
     has(run(rig, *undo, "-s", line.address, code=7, **SUPER).err, "none of 4 writes is known to be made; the next 1 may be made.*RK8022")
     run(rig, *undo, **SUPER)
     same(rig.dump("/half"), before)

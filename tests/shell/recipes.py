@@ -4,7 +4,8 @@ import json
 import signal
 from pathlib import Path
 
-from rig import Line, Running, has, same, servers, until
+from relay import Relay
+from rig import Running, has, same, servers, until
 
 HOLD = ["--", "sh", "-c", "echo held $$; read line"]
 
@@ -122,7 +123,7 @@ def locks_with_curator(rig):
 
 
 def a_lock_outlasts_lost_answers(rig):
-    line = Line(rig, loses=b"__lock__")
+    line = Relay(rig.port, loses=b"__lock__")
     names = rig.shell("-s", line.address, "lock", "/l/lost", "--", "ringkeeper", "shell", "ls", "/l/lost").out
     same((line.loses, [name[-10:] for name in names.split()]), (None, ["0000000000", "0000000001"]))
 
@@ -138,7 +139,7 @@ def a_deposed_leader_stands_again(rig):
 
 
 def watches_move_to_the_next_server(rig):
-    first, second = Line(rig), Line(rig)
+    first, second = Relay(rig.port), Relay(rig.port)
     one, below = (rig.start("-s", f"{first.address},{second.address}", *words, "/w") for words in (["tail"], ["watch", "-r"]))
     one.says("start\t/w\t-")
     below.says("Watching", "err")
@@ -160,7 +161,7 @@ def watches_move_to_the_next_server(rig):
 
 
 def a_holder_that_is_cut_off_stops_first(rig):
-    line = Line(rig)
+    line = Relay(rig.port)
     tail = rig.start("-s", line.address, "--session-timeout", "8", "tail", "/after")
     holder = rig.start("-s", line.address, "--session-timeout", "16", "lock", "/l/cut", "--", "sh", "-c", "trap '' TERM; sleep 300 & echo $!; wait")
     grandchild = holder.says(r"(\d+)\n")[1]

@@ -1,13 +1,10 @@
-"""A server with kazoo as the witness, running programs, and a line that can be cut."""
+"""A server with kazoo as the witness, and running programs."""
 
 import atexit
 import os
 import re
-import socket
 import subprocess
 import sys
-import threading
-from contextlib import suppress
 from json import loads
 from pathlib import Path
 
@@ -114,37 +111,3 @@ class Running:
 
     def ends(self, code=0):
         same(self.process.wait(120), code)
-
-
-class Line:
-    """A way to the server. While `is_silent` it carries nothing. It loses the answer to the first request that has the bytes `loses`."""
-
-    def __init__(self, rig, loses=None):
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
-        self.is_silent, self.loses, self.doomed, self.sockets = False, loses, None, []
-        threading.Thread(target=self.accept, args=[rig.port], daemon=True).start()
-
-    def accept(self, port):
-        while True:
-            ends = [self.listener.accept()[0], socket.create_connection(("127.0.0.1", port))]
-            self.sockets += ends
-            for pair in ends, ends[::-1]:
-                threading.Thread(target=self.carry, args=pair, daemon=True).start()
-
-    def carry(self, source, target):
-        with suppress(OSError):
-            while (data := source.recv(65536)) and source is not self.doomed:
-                if self.loses and self.loses in data:
-                    self.loses, self.doomed = None, target
-                if not self.is_silent:
-                    target.sendall(data)
-            if not self.is_silent:
-                target.shutdown(socket.SHUT_RDWR)
-
-    def cut(self, is_silent=False):
-        """Ends all connections."""
-        ends, self.sockets, self.is_silent = self.sockets, [], is_silent
-        for end in ends:
-            with suppress(OSError):
-                end.shutdown(socket.SHUT_RDWR)

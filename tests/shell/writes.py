@@ -9,7 +9,8 @@ from itertools import count
 
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 from past import mark, own_server
-from rig import Line, expect, has, same
+from relay import Relay
+from rig import expect, has, same
 
 OWNER, OWNED = {"RINGKEEPER_USER": "owner", "RINGKEEPER_PASSWORD": "word"}, [make_digest_acl("owner", "word", all=True)]
 FROZEN = [make_acl("world", "anyone", read=True)]
@@ -117,25 +118,17 @@ def state(rig, root):
     return rig.shell("cp", "-r", root, "json:-", RINGKEEPER_USER="super", RINGKEEPER_PASSWORD="secret").out
 
 
-class Trigger(Line):
+class Trigger(Relay):
     """Calls `act` before it passes on the first request that has the bytes `marker`."""
 
     def __init__(self, rig, marker, act):
         self.marker, self.act = marker, act
-        super().__init__(rig)
+        super().__init__(rig.port)
 
-    def carry(self, source, target):
-        trigger = self
-
-        class Watched:
-            def recv(self, size):
-                data = source.recv(size)
-                if trigger.marker and trigger.marker in data and source.getsockname() == trigger.listener.getsockname():
-                    trigger.marker = None
-                    trigger.act()
-                return data
-
-        super().carry(Watched(), target)
+    def on_request(self, data):
+        if self.marker and self.marker in data:
+            self.marker = None
+            self.act()
 
 
 def heed_interrupts():
@@ -280,7 +273,7 @@ def an_interrupted_undo_is_finished(rig):
     for choice in ["--to", zxid], ["--session", hex(rig.zk.client_id[0]), "--since", zxid]:
         for number in range(3):
             rig.zk.delete(f"{root}/{number}")
-        way = Line(rig, loses=f"{root}/1".encode() + (600_000).to_bytes(4, "big"))
+        way = Relay(rig.port, loses=f"{root}/1".encode() + (600_000).to_bytes(4, "big"))
         place = ["-s", way.address, "--admin", f"127.0.0.1:{rig.admin_port}"]
         finish(rig, rig.run("ringkeeper", "undo", root, *choice, "-y", *place, code=7).err)
         same(rig.dump(root), before)

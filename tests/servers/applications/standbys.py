@@ -6,47 +6,17 @@ import json
 import os
 import pwd
 import signal
-import socket
-import socketserver
 import subprocess
 import tempfile
-import threading
 from pathlib import Path
 
 import servers
 from applications.deployments import JAVA, SOURCES, Program
 from member import wait_for
+from relay import Relay
 
 SPARK = servers.CACHE / "spark"
 PATIENCE_SECONDS = 240
-
-
-class Relay(socketserver.ThreadingTCPServer):
-    """Passes connections on to a member, from the address `source`. These applications cannot choose their own."""
-
-    daemon_threads = True
-
-    def __init__(self, member, source):
-        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
-        self.target, self.source = ("127.0.0.1", int(member.where.split(":")[1])), source
-        self.where = f"127.0.0.1:{self.server_address[1]}"
-        threading.Thread(target=self.serve_forever, daemon=True).start()
-
-    def __exit__(self, *_):
-        self.shutdown()
-        self.server_close()
-
-    def finish_request(self, request, _client_address):
-        def copy(source, sink):
-            with contextlib.suppress(OSError):
-                while chunk := source.recv(65536):
-                    sink.sendall(chunk)
-            with contextlib.suppress(OSError):
-                sink.shutdown(socket.SHUT_RDWR)
-
-        with socket.create_connection(self.target, source_address=(self.source, 0)) as server:
-            threading.Thread(target=copy, args=(server, request), daemon=True).start()
-            copy(request, server)
 
 
 class Pair(contextlib.ExitStack):
@@ -55,7 +25,9 @@ class Pair(contextlib.ExitStack):
     def __init__(self, folder, members, addresses):
         super().__init__()
         self.folder, self.active, self.programs, self.runs = folder, 0, {}, 0
-        self.relays = [self.enter_context(Relay(member, address)) for member, address in zip(members, addresses, strict=False)]
+        # These applications cannot choose the address from which they call.
+        self.relays = [self.enter_context(contextlib.closing(Relay(member.client_port, source=address)))
+                       for member, address in zip(members, addresses, strict=False)]
 
     def run(self, name, *command, **options):
         self.runs += 1
@@ -103,7 +75,7 @@ class Patroni(Pair):
     def launch(self, number):
         api, database = (f"127.0.0.1:{port}" for port in self.ports[number::2])
         (file := self.data / f"n{number}.yaml").write_text(json.dumps({
-            "scope": "orders", "name": f"n{number}", "zookeeper": {"hosts": [self.relays[number].where]},
+            "scope": "orders", "name": f"n{number}", "zookeeper": {"hosts": [self.relays[number].address]},
             "restapi": {"listen": api, "connect_address": api},
             "bootstrap": {"dcs": {"ttl": 20, "loop_wait": 2, "retry_timeout": 8, "postgresql": {"use_pg_rewind": True}},
                           "initdb": ["data-checksums", "no-sync", {"auth": "trust"}]},
@@ -163,7 +135,7 @@ class Spark(Pair):
     def launch(self, number):
         return self.java(f"master{number}", "org.apache.spark.deploy.master.Master", "--host", "127.0.0.1", "--webui-port", "0",
                          "--port", str(self.ports[number]),
-                         settings={"deploy.recoveryMode": "ZOOKEEPER", "deploy.zookeeper.url": self.relays[number].where})
+                         settings={"deploy.recoveryMode": "ZOOKEEPER", "deploy.zookeeper.url": self.relays[number].address})
 
     def start(self):
         super().start()
