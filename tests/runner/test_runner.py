@@ -193,6 +193,9 @@ class Linters(InFolder):
     def test_tests_need_no_types(self):
         self.assertEqual(self.failures({f"tests/{name}": text for name, text in self.UNTYPED.items()}), [])
 
+    def test_benchmarks_need_no_types(self):
+        self.assertEqual(self.failures({f"benches/{name}": text for name, text in self.UNTYPED.items()}), [])
+
     def test_exempt_files_are_not_judged_even_if_new_ones_import_them(self):
         self.assertEqual(self.failures({
             "deploy/release/material.py": "import os\ndef same(it): return it\n",
