@@ -18,8 +18,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble")]
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
 
 import servers  # noqa: E402
 from bounds import FIGURES, generous  # noqa: E402
@@ -118,9 +117,7 @@ class Cluster:
             return
         _open.discard(self)
         for member in self.members:
-            if member.process and member.process.poll() is None:
-                member.process.kill()
-                member.process.wait()
+            member.end()
         for grip in self.grips:
             grip.close()
         for member in self.members:

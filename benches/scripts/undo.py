@@ -1,7 +1,7 @@
 #!/usr/bin/env tests/python
 """How long `ringkeeper undo` takes for a mass deletion: three members whose tree is at 80 % of its limit, beside a 10:1 load.
 
-    tests/soak/undo.py [--znodes 1000000] [--rate 10000]
+    benches/scripts/undo.py [--znodes 1000000] [--rate 10000]
 """
 
 import argparse
@@ -11,7 +11,8 @@ import time
 from pathlib import Path
 
 from desk import Desk, metric
-from fixture import Ensemble, expect, wait_for
+from fixture import Ensemble, wait_for
+from member import expect
 
 LOAD_SECONDS = 62
 
