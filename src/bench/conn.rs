@@ -1,51 +1,64 @@
-//! One connection of the load generator: sends requests, and matches the replies to the requests in flight.
+//! One connection of the client loop: sends requests, and matches the replies to the requests in flight.
 //!
-//! A connection belongs to one load thread. It avoids allocations while it runs: the ring of pending requests and the
-//! output buffer are sized for the maximum number of requests in flight. All connections of a thread share one input
-//! buffer, which therefore stays in the CPU cache.
+//! It avoids allocations while it runs: its buffers are kept, and replies are parsed where they were read.
 
-use std::io::{ErrorKind, Read, Write};
+use std::collections::VecDeque;
+use std::io::{ErrorKind, Write};
 
-use super::mix::ConnState;
-use super::plan::{Plan, RequestInfo};
-use super::session::Opened;
-use super::tally::Tally;
-use super::wire;
 use mio::{Interest, Registry, Token};
-use ringkeeper_wire::base::SplitMix64;
 
-/// A request in flight.
-#[derive(Clone, Copy)]
-struct Pending {
-    /// When the request was sent, or with `--rate` when it was due. In nanoseconds since the start of the benchmark
-    /// run.
-    start_ns: u64,
-    request: RequestInfo,
+use super::plan::{Kind, RequestInfo};
+use super::session::Opened;
+use super::wire::{self, FrameWriter, LENGTH_BYTES, op};
+
+pub(crate) enum Message<'a> {
+    Reply(Reply<'a>),
+    /// The frame of a watch event.
+    Event(&'a [u8]),
+}
+
+pub(crate) struct Reply<'a> {
+    /// `op` and `kind` are those of the request's [`RequestInfo`].
+    pub op: i32,
+    pub kind: Kind,
+    /// When the request was sent, or with `--rate` when it was due.
+    pub start_ns: u64,
+    pub error: i32,
+    /// What follows the header. Its end may be missing: see [`PartialFrame`].
+    pub body: &'a [u8],
+}
+
+impl Reply<'_> {
+    pub(crate) fn must_succeed(&self) -> Result<(), String> {
+        match self.error {
+            0 => Ok(()),
+            error => Err(format!("a request of type {} was answered with {}", self.op, wire::error_name(error))),
+        }
+    }
+
+    /// The number of children in a listing.
+    pub(crate) fn count(&self) -> Result<usize, String> {
+        let count = self.body.first_chunk().ok_or("a listing is truncated")?;
+        Ok(u32::from_be_bytes(*count) as usize)
+    }
 }
 
 pub(crate) struct Conn {
-    session: Opened,
-    token: Token,
-    /// The workload's state for this connection, such as the znodes that it has created.
-    workload_state: ConnState,
+    pub session: Opened,
     next_xid: i32,
     /// The xid of the oldest request in flight, which the next reply must have.
     expected_xid: i32,
-    /// A ring buffer of the `in_flight` requests. The oldest is at index `head`.
-    ring: Box<[Pending]>,
-    head: usize,
-    in_flight: usize,
-    out: Vec<u8>,
+    /// The requests in flight, oldest first, each with the time from which its latency counts.
+    pub in_flight: VecDeque<(u64, RequestInfo)>,
+    /// Encoded requests. It is empty once the socket has accepted all of them.
+    pub out: Vec<u8>,
     /// How many bytes of `out` the socket has accepted.
     written: usize,
     /// Whether the socket was full, so that epoll has been asked to report when it is writable again.
     wants_writable: bool,
-    /// The beginning of a frame whose rest has not come yet.
-    partial_frame: Vec<u8>,
-    /// The time of the last flush, in nanoseconds since the start of the benchmark run.
-    last_flush_ns: u64,
-    /// The idle time after which a ping is due: a third of the session timeout, in nanoseconds.
-    ping_after_idle_ns: u64,
+    pub last_flush_ns: u64,
+    /// Whether a read has failed, or has met the end of the stream.
+    pub is_lost: bool,
 }
 
 /// The next xid. Skips zero and the negative xids, which are reserved.
@@ -55,177 +68,178 @@ fn xid_after(xid: i32) -> i32 {
 }
 
 impl Conn {
-    pub(crate) fn new(session: Opened, id: u32, outstanding: usize, plan: &Plan) -> Conn {
-        Conn {
-            token: Token(0),
-            workload_state: plan.new_conn_state(id),
-            next_xid: 1,
-            expected_xid: 1,
-            ring: vec![Pending { start_ns: 0, request: RequestInfo::READ }; outstanding].into_boxed_slice(),
-            head: 0,
-            in_flight: 0,
-            out: Vec::with_capacity(outstanding * plan.request_bytes_max() + 64),
-            written: 0,
-            wants_writable: false,
-            partial_frame: Vec::with_capacity(4096),
-            last_flush_ns: 0,
-            ping_after_idle_ns: u64::from(session.timeout_ms) * 1_000_000 / 3,
-            session,
-        }
+    pub(crate) fn new(session: Opened) -> Conn {
+        let (in_flight, out, written, wants_writable, last_flush_ns, is_lost) = Default::default();
+        Conn { session, next_xid: 1, expected_xid: 1, in_flight, out, written, wants_writable, last_flush_ns, is_lost }
     }
 
-    pub(crate) fn register(&mut self, registry: &Registry, token: Token) -> Result<(), String> {
-        self.token = token;
-        self.session.stream.register(registry, token).map_err(|e| e.to_string())
-    }
-
-    pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight
-    }
-
-    /// Puts the next request into the outgoing buffer. `start_ns` is what its latency counts from.
+    /// Queues the request that `encode` writes with the given xid. `start_ns` is what its latency counts from.
     #[inline]
-    pub(crate) fn issue(&mut self, plan: &Plan, rng: &mut SplitMix64, start_ns: u64) {
-        debug_assert!(self.in_flight < self.ring.len());
-        let request = plan.next(rng, &mut self.workload_state, self.next_xid, &mut self.out);
-        let mut at = self.head + self.in_flight;
-        if at >= self.ring.len() {
-            at -= self.ring.len();
-        }
-        self.ring[at] = Pending { start_ns, request };
-        self.in_flight += 1;
-        self.workload_state.step += 1;
+    pub(crate) fn issue(&mut self, start_ns: u64, encode: impl FnOnce(i32, &mut Vec<u8>) -> RequestInfo) {
+        let request = encode(self.next_xid, &mut self.out);
+        self.in_flight.push_back((start_ns, request));
         self.next_xid = xid_after(self.next_xid);
     }
 
+    /// As [`Conn::issue`], but the caller fills and finishes the request afterwards.
+    pub(crate) fn request(&mut self, start_ns: u64, op: i32) -> FrameWriter<'_> {
+        let xid = self.next_xid;
+        self.issue(start_ns, |_, _| RequestInfo { op, multi: op == op::MULTI, ..RequestInfo::READ });
+        FrameWriter::request(&mut self.out, xid, op)
+    }
+
     /// Writes as much of the output buffer as the socket accepts.
-    pub(crate) fn flush(&mut self, registry: &Registry, now: u64) -> Result<(), String> {
-        self.last_flush_ns = now;
+    pub(crate) fn flush(&mut self, registry: &Registry, token: Token) -> Result<(), String> {
         while self.written < self.out.len() {
             match self.session.stream.write(&self.out[self.written..]) {
                 Ok(0) => return Err("lost a connection while writing: the socket accepted 0 bytes".into()),
                 Ok(count) => self.written += count,
-                Err(e) if e.kind() == ErrorKind::WouldBlock => {
-                    if !self.wants_writable {
-                        self.wants_writable = true;
-                        self.set_interest(registry, Interest::READABLE | Interest::WRITABLE)?;
-                    }
-                    return Ok(());
-                }
+                Err(e) if e.kind() == ErrorKind::WouldBlock => break,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) => return Err(format!("lost a connection while writing: {e}")),
             }
         }
-        self.out.clear();
-        self.written = 0;
-        if self.wants_writable {
-            self.wants_writable = false;
-            self.set_interest(registry, Interest::READABLE)?;
+        let is_full = self.written < self.out.len();
+        if !is_full {
+            self.out.clear();
+            self.written = 0;
+        } else if self.written > self.out.len() / 2 {
+            // The buffer of a socket that is always full would grow without a limit.
+            self.out.drain(..std::mem::take(&mut self.written));
+        }
+        if std::mem::replace(&mut self.wants_writable, is_full) != is_full {
+            let interest = if is_full { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
+            self.session.stream.reregister(registry, token, interest).map_err(|e| format!("epoll: {e}"))?;
         }
         Ok(())
     }
 
-    fn set_interest(&mut self, registry: &Registry, interest: Interest) -> Result<(), String> {
-        self.session.stream.reregister(registry, self.token, interest).map_err(|e| e.to_string())
-    }
-
-    pub(crate) fn has_unwritten(&self) -> bool {
-        self.written < self.out.len()
-    }
-
-    /// Sends a ping if the session would otherwise fall silent for a third of its timeout.
-    pub(crate) fn ping_if_idle(&mut self, registry: &Registry, now: u64) -> Result<(), String> {
-        if now.saturating_sub(self.last_flush_ns) < self.ping_after_idle_ns || self.has_unwritten() {
-            return Ok(());
-        }
-        wire::header_only(&mut self.out, wire::XID_PING, wire::op::PING);
-        self.flush(registry, now)
-    }
-
-    /// Reads the available replies, records them in `tally`, and returns their number.
-    ///
-    /// Set `until_empty` if the server has closed its side. Epoll reports nothing further in that case, so this call
-    /// must read to the end of the stream.
-    pub(crate) fn receive(
-        &mut self,
-        inbuf: &mut Vec<u8>,
-        until_empty: bool,
-        clock: impl Fn() -> u64,
-        tally: &mut Tally,
-    ) -> Result<usize, String> {
-        let mut answered = 0;
-        loop {
-            let partial_bytes = self.partial_frame.len();
-            if partial_bytes + READ_BYTES_MIN > inbuf.len() {
-                inbuf.resize(partial_bytes * 2 + READ_BYTES_MIN, 0);
-            }
-            inbuf[..partial_bytes].copy_from_slice(&self.partial_frame);
-            self.partial_frame.clear();
-            let (read_bytes, drained) = match self.session.stream.read(&mut inbuf[partial_bytes..]) {
-                Ok(0) => return Err("the server closed a connection".into()),
-                // A short read has emptied the socket. The poller reports later bytes again.
-                Ok(count) => (count, partial_bytes + count < inbuf.len() && !until_empty),
-                Err(e) if e.kind() == ErrorKind::WouldBlock => (0, true),
-                Err(e) if e.kind() == ErrorKind::Interrupted => (0, false),
-                Err(e) => return Err(format!("lost a connection while reading: {e}")),
-            };
-            let buffered_bytes = partial_bytes + read_bytes;
-            let used = self.record_replies(&inbuf[..buffered_bytes], clock(), tally, &mut answered)?;
-            self.partial_frame.extend_from_slice(&inbuf[used..buffered_bytes]);
-            if drained {
-                return Ok(answered);
-            }
-        }
-    }
-
-    /// Checks and records the complete frames in `bytes`. Returns the number of bytes consumed.
+    /// Takes the next reply or watch event from `frames`. Skips the replies to pings.
     #[inline]
-    fn record_replies(
-        &mut self,
-        bytes: &[u8],
-        now: u64,
-        tally: &mut Tally,
-        answered: &mut usize,
-    ) -> Result<usize, String> {
-        let mut at = 0;
-        while bytes.len() - at >= 4 {
-            let length = wire::int_at(bytes, at);
-            if length < wire::HEADER_BYTES as i32 || length as usize > wire::FRAME_BYTES_MAX {
-                return Err(format!("the server sent a frame with the invalid length {length}"));
-            }
-            let Some(frame) = bytes.get(at + 4..at + 4 + length as usize) else { break };
-            at += 4 + length as usize;
+    pub(crate) fn next_message<'a>(&mut self, frames: &mut Frames<'a>) -> Result<Option<Message<'a>>, String> {
+        loop {
+            let frame = match frames.first.take() {
+                Some(frame) => frame,
+                None => match wire::take_frame(&mut frames.rest)? {
+                    Some(frame) => frame,
+                    None => return Ok(None),
+                },
+            };
             let xid = wire::int_at(frame, 0);
-            if xid != self.expected_xid || self.in_flight == 0 {
-                if xid == wire::XID_PING || xid == wire::XID_EVENT {
-                    continue;
+            if xid == self.expected_xid
+                && let Some((start_ns, RequestInfo { op, kind, multi })) = self.in_flight.pop_front()
+            {
+                self.expected_xid = xid_after(xid);
+                let (mut error, body) = (wire::int_at(frame, wire::REPLY_ERROR_AT), &frame[wire::HEADER_BYTES..]);
+                // A failed multi has 0 in its header, and its error in the body.
+                if multi && error == 0 {
+                    error = wire::multi_error(body).unwrap_or(0);
                 }
-                return Err(format!("the server replied out of order: got xid {xid}, expected {}", self.expected_xid));
+                return Ok(Some(Message::Reply(Reply { op, kind, start_ns, error, body })));
             }
-            let pending = self.ring[self.head];
-            // The error code follows the xid and zxid. A failed multi has 0 there, and its error in the body.
-            let mut err = wire::int_at(frame, wire::REPLY_ERROR_AT);
-            if pending.request.multi && err == 0 {
-                err = wire::multi_error(&frame[wire::HEADER_BYTES..]).unwrap_or(0);
+            let expected = self.expected_xid;
+            match xid {
+                wire::XID_PING => {}
+                wire::XID_EVENT => return Ok(Some(Message::Event(frame))),
+                _ => return Err(format!("the server replied out of order: got xid {xid}, expected {expected}")),
             }
-            if err != 0 {
-                tally.error(err);
-            }
-            self.head = if self.head + 1 == self.ring.len() { 0 } else { self.head + 1 };
-            self.in_flight -= 1;
-            self.expected_xid = xid_after(self.expected_xid);
-            tally.answered(pending.request.kind, pending.start_ns, now);
-            *answered += 1;
         }
-        tally.flush(now);
-        Ok(at)
-    }
-
-    /// The session, if no request or reply is under way.
-    pub(crate) fn into_idle(self) -> Option<Opened> {
-        (self.in_flight == 0 && !self.has_unwritten() && self.partial_frame.is_empty()).then_some(self.session)
     }
 }
 
-/// The minimum buffer space for a read. It is large, so that one system call returns many replies.
-pub(crate) const READ_BYTES_MIN: usize = 64 << 10;
+/// The frames that one read has completed.
+pub(crate) struct Frames<'a> {
+    /// The frame that began in an earlier read.
+    first: Option<&'a [u8]>,
+    rest: &'a [u8],
+    /// The size of the read.
+    pub read_bytes: usize,
+}
+
+/// A frame whose end has not come yet. Only its first bytes are kept, which saves the copying of a long reply.
+pub(crate) struct PartialFrame {
+    /// Begins with the frame's length.
+    kept: Vec<u8>,
+    kept_max: usize,
+    /// How many bytes of the frame have arrived, including the discarded bytes.
+    received: usize,
+}
+
+impl PartialFrame {
+    pub(crate) fn new(kept_body_bytes: usize) -> PartialFrame {
+        let kept_max = LENGTH_BYTES + wire::HEADER_BYTES + kept_body_bytes;
+        PartialFrame { kept: Vec::with_capacity(kept_max.min(4096)), kept_max, received: 0 }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.received == 0
+    }
+
+    /// Passes the frames that `bytes` completes to `take_all`, and keeps the beginning of the next frame.
+    #[inline]
+    pub(crate) fn split(
+        &mut self,
+        mut bytes: &[u8],
+        take_all: impl FnOnce(&mut Frames<'_>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let read_bytes = bytes.len();
+        let is_complete = !self.is_empty() && self.fill(&mut bytes)?;
+        let first = if is_complete { Some(&self.kept[LENGTH_BYTES..]) } else { None };
+        let mut frames = Frames { first, rest: bytes, read_bytes };
+        take_all(&mut frames)?;
+        bytes = &bytes[bytes.len() - frames.rest.len()..];
+        if is_complete {
+            self.kept.clear();
+            self.received = 0;
+        }
+        if !bytes.is_empty() {
+            self.fill(&mut bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Takes this frame's bytes from the front of `bytes`. Returns whether the frame is complete.
+    fn fill(&mut self, bytes: &mut &[u8]) -> Result<bool, String> {
+        loop {
+            // Until the length is known, take only the length.
+            let end = LENGTH_BYTES + self.kept.first_chunk().map_or(Ok(0), |length| wire::frame_length(*length))?;
+            if self.received == end || bytes.is_empty() {
+                return Ok(self.received == end);
+            }
+            let piece;
+            (piece, *bytes) = bytes.split_at(bytes.len().min(end - self.received));
+            self.kept.extend_from_slice(&piece[..piece.len().min(self.kept_max - self.kept.len())]);
+            self.received += piece.len();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_arrive_in_the_read_of_their_last_byte_with_at_least_the_kept_bytes() {
+        let (mut stream, mut ends) = (Vec::new(), Vec::new());
+        for (xid, body) in [(1, &[][..]), (2, &[7; 40]), (3, &[8; 3])] {
+            FrameWriter::bare(&mut stream).int(xid).long(0).int(0).buffer(body).finish();
+            ends.push(stream.len());
+        }
+        for read_bytes in 1..=stream.len() {
+            let (mut partial, mut seen) = (PartialFrame::new(6), Vec::new());
+            for (read, bytes) in stream.chunks(read_bytes).enumerate() {
+                let take_all = |frames: &mut Frames<'_>| {
+                    while let Some(frame) = frames.first.take().or_else(|| wire::take_frame(&mut frames.rest).unwrap())
+                    {
+                        seen.push((wire::int_at(frame, 0), frame[wire::HEADER_BYTES + 4..].get(1).copied(), read));
+                    }
+                    Ok(())
+                };
+                partial.split(bytes, take_all).unwrap();
+            }
+            let read = |frame: usize| (ends[frame] - 1) / read_bytes;
+            assert_eq!(seen, [(1, None, read(0)), (2, Some(7), read(1)), (3, Some(8), read(2))], "{read_bytes}");
+            assert!(partial.is_empty());
+        }
+    }
+}

@@ -14,7 +14,8 @@
 //! applications  clients that behave as real applications do
 //! session     blocking housekeeping: prepare, clean up, open many sessions
 //! abandoned   closes the sessions that an error has left open
-//! conn        one connection under load
+//! clients     the epoll loop that `load`, `applications` and `watches` use
+//! conn        one connection of that loop
 //! load        the load threads, in a closed or an open loop
 //! pauses      when the generator of an open loop did not run
 //! interrupt   Ctrl-C
@@ -47,6 +48,7 @@ pub mod answers;
 mod applications;
 mod args;
 mod beside;
+mod clients;
 pub mod compare;
 mod conn;
 mod endpoint;

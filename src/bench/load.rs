@@ -1,4 +1,4 @@
-//! The load threads. Each thread drives its share of the connections with one epoll loop.
+//! The load threads. Each thread drives its share of the connections with one client loop.
 //!
 //! Only the period is measured. There are two modes:
 //!
@@ -7,7 +7,7 @@
 //!   therefore does not look like a single slow request (coordinated omission). A request that is due in the period
 //!   counts even if it is answered later or never sent.
 //!
-//! Times of type `u64` are in nanoseconds.
+//! Times of type `u64` are in nanoseconds since the start of the benchmark run.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -16,28 +16,26 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::beside::{Disturbance, DisturbanceReport};
-use super::conn::{Conn, READ_BYTES_MIN};
+use super::clients::{ClientLoop, Clients, Load, SLEEP_MAX};
+use super::conn::{Frames, Message};
+use super::mix::ConnState;
 use super::pauses::Pauses;
 use super::plan::Plan;
+use super::session::Opened;
 use super::tally::{Counted, Tally};
-use super::{Run, endpoint, interrupt, session, system};
-use mio::{Events, Poll, Token};
+use super::{Run, endpoint, interrupt, session, system, wire};
 use ringkeeper_wire::base::SplitMix64;
 
 /// The benchmark run fails if requests are in flight and no reply arrives for this long.
 const REPLY_TIMEOUT_NS: u64 = 30_000_000_000;
 /// How long after the end of the period the last answers may come.
 const DRAIN_TIMEOUT_NS: u64 = 30_000_000_000;
-/// The interval for pinging idle connections and checking `REPLY_TIMEOUT_NS`.
-const KEEP_ALIVE_INTERVAL_NS: u64 = 500_000_000;
 /// If a pass of the loop takes this much longer than its sleep allowed, the generator has paused.
 const PASS_NS_MAX: u64 = 2_000_000;
 
 /// The settings and shared state of a load thread.
 struct Task {
     plan: Arc<Plan>,
-    /// The start of the benchmark run, from which all times count.
-    run_start: Instant,
     /// The end of the period; nothing is sent after it.
     period_end_ns: u64,
     /// The maximum number of requests in flight on each connection.
@@ -92,13 +90,7 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
     let cpus = args.cpus()?;
     let plan = Arc::new(plan);
     let disturbance = args.beside.map(|what| Disturbance::prepare(what, args, root)).transpose()?;
-    let opened = session::open_many(&servers, args.connections(), args.session_timeout_ms(), |_| {})?;
-    let mut conns: Vec<Vec<Conn>> = (0..args.threads).map(|_| Vec::new()).collect();
-    for (id, one) in opened.into_iter().enumerate() {
-        let one = if args.requests.linearizable { session::linearize(one)? } else { one };
-        let conn = Conn::new(one, id as u32, args.outstanding(), &plan);
-        conns[id % args.threads].push(conn);
-    }
+    let shares = share_out(session::open_for_load(args, &servers)?, args, &plan)?;
     let (period_start_ns, period_end_ns) =
         (args.warmup().as_nanos() as u64, (args.warmup() + args.duration()).as_nanos() as u64);
     // An open loop measures the requests that were due in the period, and a closed loop those answered in it.
@@ -108,11 +100,11 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
     let run_start = Instant::now();
     let mut threads = Vec::new();
     let mut cpu_times = Vec::new();
-    for (number, conns) in conns.into_iter().enumerate() {
+    for (number, (mut client_loop, states)) in shares.into_iter().enumerate() {
+        client_loop.clients.start = run_start;
         let interval_ns = args.rate.map(|rate| 1e9 * args.threads as f64 / rate);
         let task = Task {
             plan: plan.clone(),
-            run_start,
             period_end_ns,
             outstanding: args.outstanding(),
             interval_ns,
@@ -128,7 +120,7 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
         cpu_times.push(task.cpu_time.clone());
         let mut tally = Tally::new(period_start_ns, period_end_ns, by);
         threads.push(std::thread::spawn(move || {
-            let outcome = run_load_thread(conns, &task, &mut tally);
+            let outcome = run_load_thread(client_loop, states, &task, &mut tally);
             task.stop.fetch_or(outcome.is_err(), Ordering::Relaxed);
             task.cpu_time.at_exit.get_or_init(|| task.cpu_time.seconds());
             outcome.map(|()| tally)
@@ -161,6 +153,27 @@ pub(crate) fn run(args: &Run, root: &str, plan: Plan) -> Result<Outcome, String>
         generator_cpu: (last.generator_cpu - first.generator_cpu) / span,
         beside,
     })
+}
+
+/// Deals the sessions out to the threads. Returns each thread's loop, and the plan's state for each of its clients.
+fn share_out(sessions: Vec<Opened>, args: &Run, plan: &Plan) -> Result<Vec<(ClientLoop, Vec<ConnState>)>, String> {
+    let mut shares = Vec::from_iter((0..args.threads).map(|_| (Vec::new(), Vec::new())));
+    for (id, session) in sessions.into_iter().enumerate() {
+        let (sessions, states) = &mut shares[id % args.threads];
+        sessions.push(session);
+        states.push(plan.new_conn_state(id as u32));
+    }
+    let with_loop = |(sessions, states)| {
+        // The error of a multi can be anywhere in its reply.
+        let mut client_loop = ClientLoop::new(sessions, wire::FRAME_BYTES_MAX)?;
+        // No request shall wait for an allocation.
+        for conn in &mut client_loop.clients.conns {
+            conn.in_flight.reserve_exact(args.outstanding());
+            conn.out.reserve_exact(args.outstanding() * plan.request_bytes_max() + 64);
+        }
+        Ok((client_loop, states))
+    };
+    shares.into_iter().map(with_loop).collect()
 }
 
 /// The CPU seconds used up to the time `at`. `generator_cpu` is the sum over the load threads.
@@ -212,137 +225,147 @@ fn supervise<T>(
     Ok((first, Sample::take(args, cpu_times)?))
 }
 
-fn run_load_thread(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), String> {
+fn run_load_thread(
+    mut client_loop: ClientLoop,
+    states: Vec<ConnState>,
+    task: &Task,
+    tally: &mut Tally,
+) -> Result<(), String> {
     task.cpu_time.id.store(system::thread_id(), Ordering::Relaxed);
     if let Some(cpu) = task.cpu {
         system::pin_to(cpu)?;
     }
-    let run_start = task.run_start;
-    let clock = || run_start.elapsed().as_nanos() as u64;
-    let mut poll = Poll::new().map_err(|e| format!("epoll: {e}"))?;
-    let mut events = Events::with_capacity(1024);
-    let mut inbuf = vec![0; 4 * READ_BYTES_MIN];
-    let mut rng = SplitMix64(task.seed);
-    for (number, conn) in conns.iter_mut().enumerate() {
-        conn.register(poll.registry(), Token(number))?;
-    }
-    let mut open_loop = task.interval_ns.map(|interval_ns| OpenLoop::new(interval_ns, task, conns.len()));
+    let clients = &mut client_loop.clients;
+    let open_loop = task.interval_ns.map(|interval_ns| OpenLoop::new(interval_ns, task, clients.count()));
+    let mut requests = Requests { plan: &task.plan, rng: SplitMix64(task.seed), states, issued: 0 };
+    let now = clients.read_clock();
     if open_loop.is_none() {
-        let now = clock();
-        for conn in &mut conns {
-            for _ in 0..task.outstanding {
-                conn.issue(&task.plan, &mut rng, now);
-            }
-            conn.flush(poll.registry(), now)?;
+        for client in 0..clients.count() {
+            requests.issue(clients, client, task.outstanding, now);
+            clients.flush()?;
         }
     }
-    // This thread's part of `task.answered`, which all threads share.
-    let mut published = 0;
-    let (mut last_answer, mut next_housekeeping) = (clock(), 0);
-    loop {
-        let mut now = clock();
-        if let Some(open_loop) = &mut open_loop {
-            open_loop.issue_due(now, &mut conns, task, &mut rng, poll.registry(), tally)?;
+    let mut load = LoadThread {
+        task,
+        tally,
+        requests,
+        open_loop,
+        published: 0,
+        released: 0,
+        silent_since: now,
+        last_pass: now,
+        drain_deadline: None,
+    };
+    client_loop.run(&mut load)?;
+    if let Some(open_loop) = &mut load.open_loop {
+        open_loop.count_unsent(task, client_loop.clients.read_clock().min(task.period_end_ns), load.tally);
+    }
+    load.drain_deadline = Some(client_loop.clients.read_clock() + DRAIN_TIMEOUT_NS);
+    client_loop.run(&mut load)?;
+    // The measurement is over, so an error no longer matters.
+    let _ = client_loop.close();
+    Ok(())
+}
+
+/// Draws the requests of one thread from the plan.
+struct Requests<'a> {
+    plan: &'a Plan,
+    rng: SplitMix64,
+    /// The workload's state for each client, such as the znodes that it has created.
+    states: Vec<ConnState>,
+    issued: u64,
+}
+
+impl Requests<'_> {
+    /// Queues the client's next `count` requests. `start_ns` is what their latency counts from.
+    #[inline]
+    fn issue(&mut self, clients: &mut Clients, client: usize, count: usize, start_ns: u64) {
+        let (conn, state) = (clients.sender(client), &mut self.states[client]);
+        for _ in 0..count {
+            conn.issue(start_ns, |xid, out| self.plan.next(&mut self.rng, state, xid, out));
+            state.step += 1;
+        }
+        self.issued += count as u64;
+    }
+}
+
+struct LoadThread<'a> {
+    task: &'a Task,
+    tally: &'a mut Tally,
+    requests: Requests<'a>,
+    open_loop: Option<OpenLoop>,
+    /// This thread's part of `task.answered`, which all threads share.
+    published: u64,
+    /// The number of replies whose slots have been given to new requests.
+    released: u64,
+    /// The time of the last reply, or the last time at which none was owed.
+    silent_since: u64,
+    last_pass: u64,
+    /// Set after the period, while the thread only waits for the remaining replies.
+    drain_deadline: Option<u64>,
+}
+
+impl Load for LoadThread<'_> {
+    fn before_sleep(&mut self, clients: &mut Clients) -> Result<Option<Duration>, String> {
+        let (task, now, answered) = (self.task, clients.now, self.tally.total);
+        let unanswered = self.requests.issued - answered;
+        if let Some(deadline) = self.drain_deadline {
+            let is_waiting = unanswered > 0 && !task.stop.load(Ordering::Relaxed);
+            if is_waiting && now > deadline {
+                return Err(format!("{unanswered} requests were never answered"));
+            }
+            return Ok(is_waiting.then_some(SLEEP_MAX));
+        }
+        task.answered.fetch_add(answered - std::mem::replace(&mut self.published, answered), Ordering::Relaxed);
+        // Silence counts only up to the last pass, because this process may have been paused since then.
+        let last_pass = std::mem::replace(&mut self.last_pass, now);
+        if unanswered == 0 {
+            self.silent_since = now;
+        } else if last_pass > self.silent_since + REPLY_TIMEOUT_NS {
+            return Err("the server has answered nothing for 30 s".into());
+        }
+        if let Some(open_loop) = &mut self.open_loop {
+            open_loop.issue_due(clients, task, &mut self.requests, self.tally)?;
         }
         if now >= task.period_end_ns || task.stop.load(Ordering::Relaxed) || interrupt::is_requested() {
-            tally.end_early(now);
-            break;
+            self.tally.end_early(now);
+            return Ok(None);
         }
-        let timeout =
-            open_loop.as_mut().map_or(Duration::from_millis(100), |open_loop| open_loop.poll_timeout(clock()));
+        let sleep = self.open_loop.as_mut().map_or(SLEEP_MAX, |open_loop| open_loop.poll_timeout(clients.read_clock()));
         // This thread is about to spin, so let the thread of `--beside` run.
-        if task.shares_cpu_with_beside && timeout.is_zero() {
+        if task.shares_cpu_with_beside && sleep.is_zero() {
             std::thread::yield_now();
         }
-        wait(&mut poll, &mut events, timeout)?;
-        for event in &events {
-            let number = event.token().0;
-            let conn = &mut conns[number];
-            if event.is_writable() && conn.has_unwritten() {
-                conn.flush(poll.registry(), clock())?;
-            }
-            if !event.is_readable() {
-                continue;
-            }
-            let count = conn.receive(&mut inbuf, event.is_read_closed(), clock, tally)?;
-            if count == 0 {
-                continue;
-            }
-            now = clock();
-            last_answer = now;
-            match &mut open_loop {
-                Some(open_loop) => open_loop.release_slots(number, count),
-                None if now < task.period_end_ns => {
-                    for _ in 0..count {
-                        conn.issue(&task.plan, &mut rng, now);
-                    }
-                    conn.flush(poll.registry(), now)?;
+        Ok(Some(sleep))
+    }
+
+    fn on_read(&mut self, clients: &mut Clients, client: usize, frames: &mut Frames<'_>) -> Result<(), String> {
+        let (now, conn) = (clients.read_clock(), &mut clients.conns[client]);
+        while let Some(message) = conn.next_message(frames)? {
+            if let Message::Reply(reply) = message {
+                if reply.error != 0 {
+                    self.tally.error(reply.error);
                 }
-                None => {}
+                self.tally.answered(reply.kind, reply.start_ns, now);
             }
         }
-        task.answered.fetch_add(tally.total - std::mem::replace(&mut published, tally.total), Ordering::Relaxed);
-        if now >= next_housekeeping {
-            next_housekeeping = now + KEEP_ALIVE_INTERVAL_NS;
-            keep_alive(&mut conns, &poll, now, last_answer)?;
+        self.tally.flush(now);
+        Ok(())
+    }
+
+    fn after_reads(&mut self, clients: &mut Clients, client: usize) {
+        let count = (self.tally.total - std::mem::replace(&mut self.released, self.tally.total)) as usize;
+        if count == 0 || self.drain_deadline.is_some() {
+            return;
+        }
+        let now = clients.read_clock();
+        self.silent_since = now;
+        match &mut self.open_loop {
+            Some(open_loop) => (0..count).for_each(|_| open_loop.free_slots.push_back(client as u32)),
+            None if now < self.task.period_end_ns => self.requests.issue(clients, client, count, now),
+            None => {}
         }
     }
-    if let Some(open_loop) = &mut open_loop {
-        open_loop.count_unsent(task, clock().min(task.period_end_ns), tally);
-    }
-    drain(conns, poll, events, inbuf, task, tally)
-}
-
-fn wait(poll: &mut Poll, events: &mut Events, timeout: Duration) -> Result<(), String> {
-    match poll.poll(events, Some(timeout)) {
-        Err(e) if e.kind() != std::io::ErrorKind::Interrupted => Err(format!("epoll: {e}")),
-        _ => Ok(()),
-    }
-}
-
-/// Pings idle sessions; fails if the server owes answers and keeps silent.
-fn keep_alive(conns: &mut [Conn], poll: &Poll, now: u64, last_answer: u64) -> Result<(), String> {
-    let mut waiting = false;
-    for conn in conns {
-        waiting |= conn.in_flight() > 0;
-        conn.ping_if_idle(poll.registry(), now)?;
-    }
-    if waiting && now.saturating_sub(last_answer) > REPLY_TIMEOUT_NS {
-        return Err("the server has answered nothing for 30 s".into());
-    }
-    Ok(())
-}
-
-/// Waits for the remaining replies, then closes the sessions. Fails if a request is never answered.
-fn drain(
-    mut conns: Vec<Conn>,
-    mut poll: Poll,
-    mut events: Events,
-    mut inbuf: Vec<u8>,
-    task: &Task,
-    tally: &mut Tally,
-) -> Result<(), String> {
-    let clock = || task.run_start.elapsed().as_nanos() as u64;
-    let mut unanswered: usize = conns.iter().map(Conn::in_flight).sum();
-    let deadline = clock() + DRAIN_TIMEOUT_NS;
-    while unanswered > 0 && !task.stop.load(Ordering::Relaxed) {
-        if clock() > deadline {
-            return Err(format!("{unanswered} requests were never answered"));
-        }
-        wait(&mut poll, &mut events, Duration::from_millis(100))?;
-        for event in &events {
-            let conn = &mut conns[event.token().0];
-            if event.is_writable() && conn.has_unwritten() {
-                conn.flush(poll.registry(), clock())?;
-            }
-            if event.is_readable() {
-                unanswered -= conn.receive(&mut inbuf, event.is_read_closed(), clock, tally)?;
-            }
-        }
-    }
-    // The measurement is over, so an error no longer matters.
-    let _ = session::close_all(conns.into_iter().filter_map(Conn::into_idle).collect());
-    Ok(())
 }
 
 /// The timetable of an open loop.
@@ -354,17 +377,13 @@ struct OpenLoop {
     /// When the next call of `issue_due` is expected at the latest.
     expected_at: u64,
     pauses: Pauses,
-    /// The free request slots, oldest first. Each entry is the index of a connection that can send one more request.
+    /// The free request slots, oldest first. Each entry is a client that can send one more request.
     free_slots: VecDeque<u32>,
-    /// The connections with bytes to flush. `is_dirty` marks the same connections by index.
-    dirty: Vec<u32>,
-    is_dirty: Vec<bool>,
 }
 
 impl OpenLoop {
     fn new(interval_ns: f64, task: &Task, conns: usize) -> Self {
         let free_slots = (0..task.outstanding).flat_map(|_| 0..conns as u32).collect();
-        let dirty = Vec::with_capacity(conns);
         OpenLoop {
             interval_ns,
             next_due: task.first_due,
@@ -372,55 +391,38 @@ impl OpenLoop {
             expected_at: 0,
             pauses: Pauses::default(),
             free_slots,
-            dirty,
-            is_dirty: vec![false; conns],
         }
     }
 
     /// Sends the requests that are due, while slots are free.
     fn issue_due(
         &mut self,
-        now: u64,
-        conns: &mut [Conn],
+        clients: &mut Clients,
         task: &Task,
-        rng: &mut SplitMix64,
-        registry: &mio::Registry,
+        requests: &mut Requests<'_>,
         tally: &mut Tally,
     ) -> Result<(), String> {
+        let now = clients.now;
         if !self.was_full {
             self.pauses.add(self.next_due as u64, now);
         } else if now > self.expected_at + PASS_NS_MAX {
             self.pauses.add(self.expected_at, now);
         }
         while self.next_due <= now.min(task.period_end_ns - 1) as f64 {
-            let Some(number) = self.free_slots.pop_front() else { break };
-            conns[number as usize].issue(&task.plan, rng, self.next_due as u64);
+            let Some(client) = self.free_slots.pop_front() else { break };
+            requests.issue(clients, client as usize, 1, self.next_due as u64);
             tally.delayed(self.next_due as u64, self.pauses.since(self.next_due as u64));
             self.next_due += self.interval_ns;
-            if !std::mem::replace(&mut self.is_dirty[number as usize], true) {
-                self.dirty.push(number);
-            }
         }
         self.was_full = self.free_slots.is_empty();
-        for number in self.dirty.drain(..) {
-            self.is_dirty[number as usize] = false;
-            conns[number as usize].flush(registry, now)?;
-        }
-        Ok(())
-    }
-
-    /// Returns `count` slots of connection `number`, after that many replies.
-    fn release_slots(&mut self, number: usize, count: usize) {
-        for _ in 0..count {
-            self.free_slots.push_back(number as u32);
-        }
+        clients.flush()
     }
 
     /// How long epoll may sleep. Its resolution is a millisecond, so the thread spins for the remainder.
     fn poll_timeout(&mut self, now: u64) -> Duration {
         // Without a free slot nothing can be sent before a reply arrives. The short sleep lets a pause show.
         let ahead = if self.free_slots.is_empty() { PASS_NS_MAX } else { (self.next_due - now as f64).max(0.0) as u64 };
-        let timeout = Duration::from_millis((ahead / 1_000_000).min(100));
+        let timeout = Duration::from_millis(ahead / 1_000_000).min(SLEEP_MAX);
         self.expected_at = now + timeout.as_nanos() as u64;
         timeout
     }

@@ -28,11 +28,13 @@ pub(crate) struct RequestInfo {
     pub kind: Kind,
     /// Whether the request is a multi. A multi reports its failure in the body of the reply, not in the header.
     pub multi: bool,
+    /// The operation code, for a load that reacts to replies. A plan leaves it 0.
+    pub op: i32,
 }
 
 impl RequestInfo {
-    pub(crate) const READ: RequestInfo = RequestInfo { kind: Kind::Read, multi: false };
-    pub(crate) const WRITE: RequestInfo = RequestInfo { kind: Kind::Write, multi: false };
+    pub(crate) const READ: RequestInfo = RequestInfo { kind: Kind::Read, multi: false, op: 0 };
+    pub(crate) const WRITE: RequestInfo = RequestInfo { kind: Kind::Write, multi: false, op: 0 };
 }
 
 /// One encoded frame that serves for all targets. With millions of targets, a frame per target would cause cache

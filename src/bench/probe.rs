@@ -18,8 +18,6 @@ use crate::{endpoint, interrupt, tally};
 /// The mean pause before a read, and before a write.
 const PAUSES_US: [u64; 2] = [1_000, 10_000];
 const SESSION_TIMEOUT_MS: u32 = 10_000;
-/// The create mode.
-const EPHEMERAL: i32 = 1;
 
 pub struct Probe {
     readers: Vec<Session>,
@@ -36,10 +34,8 @@ impl Probe {
         let open = || Session::open(&servers, SESSION_TIMEOUT_MS);
         let (readers, mut writer) = ((0..readers).map(|_| open()).collect::<Result<_, _>>()?, open()?);
         let path = options.server_path(&format!("/ringkeeper-tune-{:016x}", random::seed()));
-        let (error, _) = writer.call(|xid, out| {
-            let request = FrameWriter::request(out, xid, op::CREATE).buffer(path.as_bytes());
-            request.buffer(b"").open_acl().int(EPHEMERAL).finish();
-        })?;
+        let (error, _) =
+            writer.call(|xid, out| FrameWriter::request(out, xid, op::CREATE).ephemeral(&path, false).finish())?;
         Ok(Probe { readers, writer, path, write_refusal: (error != 0).then(|| wire::error_name(error)) })
     }
 

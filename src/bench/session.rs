@@ -9,7 +9,7 @@ use ringkeeper_wire::base::PeerAddress;
 
 use super::abandoned::{Resumption, Servers, Ticket};
 use super::endpoint::Endpoint;
-use super::{interrupt, wire};
+use super::{Run, interrupt, wire};
 
 const NO_NODE: i32 = -101;
 const NOT_EMPTY: i32 = -111;
@@ -101,8 +101,14 @@ impl Batch {
     }
 }
 
+/// Opens the `--connections` sessions of a load.
+pub(crate) fn open_for_load(args: &Run, servers: &Servers) -> Result<Vec<Opened>, String> {
+    let opened = open_many(servers, args.connections(), args.session_timeout_ms(), |_| {})?;
+    if args.requests.linearizable { opened.into_iter().map(linearize).collect() } else { Ok(opened) }
+}
+
 /// Asks for linearizable reads on this connection.
-pub(crate) fn linearize(opened: Opened) -> Result<Opened, String> {
+fn linearize(opened: Opened) -> Result<Opened, String> {
     let mut session = Session::from_opened(opened);
     let scheme = ringkeeper_wire::codec::extension::announced::LINEARIZABLE.as_bytes();
     // ringkeeper turns this option on when it receives an auth request with a special scheme.
@@ -169,11 +175,11 @@ fn await_close(stream: &mut Stream, timeout: Duration) -> Result<(), String> {
             }
             Err(e) => return Err(format!("closeSession: {e}")),
         }
-        while let Some(frame) = frame_at(&bytes, 0)? {
-            if ![wire::XID_PING, wire::XID_EVENT].iter().any(|xid| frame.starts_with(&xid.to_be_bytes())) {
+        while let Some(frame) = wire::take_frame(&mut &bytes[..])? {
+            if ![wire::XID_PING, wire::XID_EVENT].contains(&wire::int_at(frame, 0)) {
                 return Ok(());
             }
-            bytes.drain(..4 + frame.len());
+            bytes.drain(..wire::LENGTH_BYTES + frame.len());
         }
     }
 }
@@ -294,12 +300,8 @@ impl Session {
             }
             self.opened.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
             self.receive()?;
-            let mut at = 0;
-            while let Some(frame) = frame_at(&self.inbuf, at)? {
-                at += 4 + frame.len();
-                if frame.len() < wire::HEADER_BYTES {
-                    return Err(format!("the server sent a truncated reply of {} bytes", frame.len()));
-                }
+            let mut rest = &self.inbuf[..];
+            while let Some(frame) = wire::take_frame(&mut rest)? {
                 let xid = wire::int_at(frame, 0);
                 if xid == wire::XID_PING || xid == wire::XID_EVENT {
                     continue;
@@ -311,7 +313,7 @@ impl Session {
                 outcome = outcome.and_then(|()| check(done, err, body).inspect_err(|_| count = sent));
                 done += 1;
             }
-            self.inbuf.drain(..at);
+            self.inbuf.drain(..self.inbuf.len() - rest.len());
         }
         self.xid = xid_of(count) - 1;
         outcome
@@ -424,18 +426,6 @@ impl Session {
     pub(crate) fn close(self) -> Result<(), String> {
         close_all(vec![self.opened])
     }
-}
-
-/// The frame at `at` without its length, if it is complete.
-pub(crate) fn frame_at(bytes: &[u8], at: usize) -> Result<Option<&[u8]>, String> {
-    if bytes.len() < at + 4 {
-        return Ok(None);
-    }
-    let length = usize::try_from(wire::int_at(bytes, at)).unwrap_or(usize::MAX);
-    if length > wire::FRAME_BYTES_MAX {
-        return Err(format!("the server sent a frame with the invalid length {}", wire::int_at(bytes, at)));
-    }
-    Ok(bytes.get(at + 4..at + 4 + length))
 }
 
 /// A jute vector of strings.

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use mio::{Events, Poll, Token};
 use serde_json::{Value, json};
 
 use super::abandoned::Servers;
+use super::clients::{ClientLoop, Clients, Load, SLEEP_MAX};
+use super::conn::{Frames, Message};
 use super::measure::{create_all, create_root, open_sessions, require_server_pids, stable_memory};
-use super::session::{self, Opened, Session};
+use super::session::{self, Session};
 use super::{Run, endpoint, plan, report, wire};
 
 /// Time from sending a setData until the last of `--connections` watchers has its event; the median of
@@ -38,13 +39,6 @@ pub(crate) fn watchers(args: &Run) -> Result<(), String> {
 
 /// Runs the rounds, and returns the duration of each in microseconds.
 fn watch_rounds(args: &Run, servers: &Servers, root: &str, writer: &mut Session) -> Result<Vec<f64>, String> {
-    let mut poll = Poll::new().map_err(|e| format!("epoll: {e}"))?;
-    let mut events = Events::with_capacity(1024);
-    let mut watchers = Vec::with_capacity(args.connections());
-    for (number, mut session) in open_sessions(args, servers)?.into_iter().enumerate() {
-        session.stream.register(poll.registry(), Token(number)).map_err(|e| e.to_string())?;
-        watchers.push(Watcher { session, bytes: Vec::new() });
-    }
     let mut expected_event = Vec::new();
     // The fields are: xid, zxid, error, event type, state (3 is SyncConnected) and path.
     wire::FrameWriter::bare(&mut expected_event)
@@ -55,36 +49,19 @@ fn watch_rounds(args: &Run, servers: &Servers, root: &str, writer: &mut Session)
         .int(3)
         .buffer(root.as_bytes())
         .finish();
+    let mut client_loop = ClientLoop::new(open_sessions(args, servers)?, expected_event.len())?;
+    let data = plan::value(args.value_bytes);
     let mut round_micros = Vec::with_capacity(args.rounds);
     let mut reported_at = Instant::now();
     for round in (0..args.rounds).take_while(|round| *round == 0 || !crate::interrupt::is_requested()) {
-        let xid = round as i32 + 1;
-        let mut watch = Vec::new();
-        wire::read(&mut watch, xid, wire::op::GET_DATA, root, true);
-        for watcher in &mut watchers {
-            use std::io::Write;
-            watcher.session.stream.write_all(&watch).map_err(|e| format!("lost a watcher's connection: {e}"))?;
-        }
-        await_one_frame_each(&mut poll, &mut events, &mut watchers, |frame| {
-            // (xid, error code) of the reply.
-            match (wire::int_at(frame, 0), wire::int_at(frame, wire::REPLY_ERROR_AT)) {
-                (got, 0) if got == xid => Ok(()),
-                (got, err) => Err(format!("a watch was answered with xid {got}, {}", wire::error_name(err))),
-            }
-        })?;
-        let data = plan::value(args.value_bytes);
+        let clients = &mut client_loop.clients;
+        (0..clients.count()).for_each(|client| clients.read(client, wire::op::GET_DATA, root, true));
+        let mut replies = OneEach::new(clients, None);
+        client_loop.run(&mut replies)?;
+        let mut events = OneEach::new(&mut client_loop.clients, Some(&expected_event[wire::LENGTH_BYTES..]));
         let start = Instant::now();
         let set = writer.send(|xid, out| wire::set_data(out, xid, root, &data))?;
-        await_one_frame_each(&mut poll, &mut events, &mut watchers, |frame| {
-            // Ignore the event's zxid: ZooKeeper 3.9 sends a real zxid, and older versions send -1.
-            let expected = &expected_event[4..];
-            let same = frame.len() == expected.len() && frame[..4] == expected[..4] && frame[12..] == expected[12..];
-            if same {
-                Ok(())
-            } else {
-                Err("a watcher received something other than the expected NodeDataChanged event".into())
-            }
-        })?;
+        client_loop.run(&mut events)?;
         round_micros.push(start.elapsed().as_secs_f64() * 1e6);
         writer.finish(set)?;
         if reported_at.elapsed() >= Duration::from_secs(2) {
@@ -92,72 +69,49 @@ fn watch_rounds(args: &Run, servers: &Servers, root: &str, writer: &mut Session)
             args.progress(&format!("round {} of {}", round + 1, args.rounds));
         }
     }
-    session::close_all(watchers.into_iter().map(|watcher| watcher.session).collect())?;
+    client_loop.close()?;
     Ok(round_micros)
 }
 
-struct Watcher {
-    session: Opened,
-    bytes: Vec<u8>,
+/// Waits until every watcher has received exactly one message.
+struct OneEach<'a> {
+    /// The frame of the event that they wait for. Without it, they wait for a reply.
+    event: Option<&'a [u8]>,
+    has_received: Vec<bool>,
+    missing: usize,
+    deadline_ns: u64,
 }
 
-/// Waits until every watcher has received exactly one frame that `check` accepts.
-fn await_one_frame_each(
-    poll: &mut Poll,
-    events: &mut Events,
-    watchers: &mut [Watcher],
-    check: impl Fn(&[u8]) -> Result<(), String>,
-) -> Result<(), String> {
-    use std::io::Read;
-    let (mut missing, start) = (watchers.len(), Instant::now());
-    let mut has_received = vec![false; watchers.len()];
-    let mut inbuf = vec![0; 16 << 10];
-    while missing > 0 {
-        if start.elapsed() > Duration::from_secs(30) {
-            return Err(format!("{missing} of {} watchers received nothing for 30 s", watchers.len()));
-        }
-        match poll.poll(events, Some(Duration::from_millis(100))) {
-            Err(e) if e.kind() != std::io::ErrorKind::Interrupted => return Err(format!("epoll: {e}")),
-            _ => {}
-        }
-        for event in events.iter() {
-            let number = event.token().0;
-            let watcher = &mut watchers[number];
-            loop {
-                match watcher.session.stream.read(&mut inbuf) {
-                    Ok(0) => return Err("the server closed a watcher's connection".into()),
-                    Ok(count) => {
-                        watcher.bytes.extend_from_slice(&inbuf[..count]);
-                        // A short read has emptied the socket.
-                        if count < inbuf.len() {
-                            break;
-                        }
-                    }
-                    Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => break,
-                    Err(e) if e.kind() == std::io::ErrorKind::Interrupted => continue,
-                    Err(e) => return Err(format!("lost a watcher's connection: {e}")),
-                }
-            }
-            while let Some(frame) = session::frame_at(&watcher.bytes, 0)? {
-                let used = 4 + frame.len();
-                if frame.len() < wire::HEADER_BYTES {
-                    return Err(format!("the server sent a truncated reply of {} bytes", frame.len()));
-                }
-                // `open_sessions` pings the early sessions while it opens the rest. Skip the replies to those pings.
-                if wire::int_at(frame, 0) == wire::XID_PING {
-                    watcher.bytes.drain(..used);
-                    continue;
-                }
-                check(frame)?;
-                if std::mem::replace(&mut has_received[number], true) {
-                    return Err("a watcher received the same reply or event twice".into());
-                }
-                missing -= 1;
-                watcher.bytes.drain(..used);
-            }
-        }
+impl<'a> OneEach<'a> {
+    fn new(clients: &mut Clients, event: Option<&'a [u8]>) -> OneEach<'a> {
+        let (missing, deadline_ns) = (clients.count(), clients.read_clock() + 30_000_000_000);
+        OneEach { event, has_received: vec![false; missing], missing, deadline_ns }
     }
-    Ok(())
+}
+
+impl Load for OneEach<'_> {
+    fn before_sleep(&mut self, clients: &mut Clients) -> Result<Option<Duration>, String> {
+        if self.missing > 0 && clients.now > self.deadline_ns {
+            return Err(format!("{} of {} watchers received nothing for 30 s", self.missing, clients.count()));
+        }
+        Ok((self.missing > 0).then_some(SLEEP_MAX))
+    }
+
+    fn on_read(&mut self, clients: &mut Clients, client: usize, frames: &mut Frames<'_>) -> Result<(), String> {
+        while let Some(message) = clients.conns[client].next_message(frames)? {
+            match (message, self.event) {
+                (Message::Reply(reply), None) => reply.must_succeed()?,
+                // Ignore the event's zxid: ZooKeeper 3.9 sends a real zxid, and older versions send -1.
+                (Message::Event(frame), Some(expected)) if frame[12..] == expected[12..] => {}
+                _ => return Err("a watcher received something other than the expected NodeDataChanged event".into()),
+            }
+            if std::mem::replace(&mut self.has_received[client], true) {
+                return Err("a watcher received the same reply or event twice".into());
+            }
+            self.missing -= 1;
+        }
+        Ok(())
+    }
 }
 
 /// Measures the server's memory for `--count` data watches. Every session watches the same znodes.

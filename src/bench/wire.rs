@@ -26,6 +26,8 @@ pub(crate) const XID_PING: i32 = -2;
 /// `NodeDataChanged` in a watch event (ZK: Watcher.Event.EventType).
 pub(crate) const EVENT_DATA_CHANGED: i32 = 3;
 
+/// Bytes of the length that precedes each frame.
+pub(crate) const LENGTH_BYTES: usize = 4;
 /// Bytes of a reply header: xid, zxid, err.
 pub const HEADER_BYTES: usize = 16;
 /// Where the xid lies in a frame, after its length.
@@ -79,6 +81,12 @@ impl<'a> FrameWriter<'a> {
     /// The ACL list `world:anyone` with all permissions.
     pub(crate) fn open_acl(self) -> Self {
         self.int(1).int(0x1f).buffer(b"world").buffer(b"anyone")
+    }
+
+    /// The record of a create, for an ephemeral without data.
+    pub(crate) fn ephemeral(self, path: &str, is_sequential: bool) -> Self {
+        // The create modes ephemeral sequential and ephemeral.
+        self.buffer(path.as_bytes()).buffer(b"").open_acl().int(if is_sequential { 3 } else { 1 })
     }
 
     /// Appends one operation of a multi: its header (ZK: MultiHeader), then its request record.
@@ -194,6 +202,24 @@ pub(crate) fn multi(out: &mut Vec<u8>, xid: i32, check: &str, set: &str, data: &
 #[inline]
 pub fn int_at(bytes: &[u8], at: usize) -> i32 {
     i32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+}
+
+/// The length of a reply or a watch event. It covers at least the header.
+#[inline]
+pub(crate) fn frame_length(bytes: [u8; LENGTH_BYTES]) -> Result<usize, String> {
+    match u32::from_be_bytes(bytes) as usize {
+        length @ HEADER_BYTES..=FRAME_BYTES_MAX => Ok(length),
+        length => Err(format!("the server sent a frame with the invalid length {}", length as i32)),
+    }
+}
+
+/// Takes the first reply or watch event from `bytes`, if it is complete. Returns it without its length.
+#[inline]
+pub(crate) fn take_frame<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, String> {
+    let Some((length, rest)) = bytes.split_first_chunk() else { return Ok(None) };
+    let Some((frame, rest)) = rest.split_at_checked(frame_length(*length)?) else { return Ok(None) };
+    *bytes = rest;
+    Ok(Some(frame))
 }
 
 /// The error of a failed multi, or `None` if the multi succeeded.

@@ -56,9 +56,9 @@ impl Behaviour for Cleanup {
             .for_each(|number| self.send_next_request(clients, number % clients.count()));
     }
 
-    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<(), String> {
+    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<Option<u64>, String> {
         reply.must_succeed()?;
         self.send_next_request(clients, client);
-        clients.count_operation(reply.sent_at)
+        Ok(Some(reply.start_ns))
     }
 }

@@ -2,8 +2,6 @@
 //!
 //! Each provider is an ephemeral znode whose name is a URL. Every consumer lists all providers at each watch event.
 
-use std::time::Instant;
-
 use super::{Behaviour, Clients, Reply, scrambled};
 use crate::wire::op;
 
@@ -20,19 +18,19 @@ pub(super) struct Discovery {
     pending_creates: usize,
     /// How many consumers have seen the latest change.
     updated_consumers: usize,
-    change_sent_at: Instant,
+    change_sent_at: u64,
 }
 
 impl Discovery {
     pub(super) fn new(root: &str, scale: usize) -> Discovery {
-        let (initial_count, change_sent_at) = (300 * scale, Instant::now());
+        let initial_count = 300 * scale;
         Discovery {
             root: root.into(),
             initial_count,
             providers: 0..initial_count,
             pending_creates: initial_count,
             updated_consumers: 0,
-            change_sent_at,
+            change_sent_at: 0,
         }
     }
 
@@ -61,7 +59,7 @@ impl Behaviour for Discovery {
             .for_each(|number| clients.create_ephemeral(PROVIDER_CLIENT, &self.provider_path(number), false));
     }
 
-    fn on_reply(&mut self, clients: &mut Clients, _client: usize, reply: &Reply<'_>) -> Result<(), String> {
+    fn on_reply(&mut self, clients: &mut Clients, _client: usize, reply: &Reply<'_>) -> Result<Option<u64>, String> {
         reply.must_succeed()?;
         // The first replies are for the creates of `send_first_requests`. After the last of them, all consumers start
         // listing.
@@ -74,11 +72,12 @@ impl Behaviour for Discovery {
             // The count shows that this listing includes the latest change.
             self.updated_consumers += 1;
             if self.updated_consumers == clients.count() {
-                clients.count_operation(self.change_sent_at)?;
+                let began = self.change_sent_at;
                 self.add_or_remove_provider(clients);
+                return Ok(Some(began));
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Lists the providers, and sets a new watch.

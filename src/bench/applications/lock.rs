@@ -3,8 +3,6 @@
 //! A client creates a sequential ephemeral, lists the contenders, and watches its predecessor. Once it has no
 //! predecessor, it holds the lock. It then deletes its znode and starts again.
 
-use std::time::Instant;
-
 use super::{Behaviour, Clients, Reply, scrambled};
 use crate::wire::{self, op};
 
@@ -16,7 +14,7 @@ type Sequence = [u8; 10];
 pub(super) struct Lock {
     root: String,
     /// By client: the path of its znode, and when it has asked for the lock.
-    contenders: Vec<(String, Instant)>,
+    contenders: Vec<(String, u64)>,
     /// The number of contender znodes requested so far. It gives each name a different prefix.
     contenders_created: usize,
     /// The sequence number of the latest holder. Each new holder must have a higher number.
@@ -26,7 +24,7 @@ pub(super) struct Lock {
 
 impl Lock {
     pub(super) fn new(root: &str, clients: usize) -> Lock {
-        let contenders = vec![(String::new(), Instant::now()); clients];
+        let contenders = vec![(String::new(), 0); clients];
         Lock { root: root.into(), contenders, contenders_created: 0, last_holder: [0; 10], acquisitions: 0 }
     }
 
@@ -38,14 +36,14 @@ impl Lock {
     }
 
     /// Watches the client's predecessor. If there is none, the client has the lock, and releases it at once.
-    fn on_listed(&mut self, clients: &mut Clients, client: usize, names: &[u8]) -> Result<(), String> {
+    fn on_listed(&mut self, clients: &mut Clients, client: usize, names: &[u8]) -> Result<Option<u64>, String> {
         let (path, sent_at) = &self.contenders[client];
         let own_sequence: &Sequence = path.as_bytes().last_chunk().ok_or("a created path has no sequence number")?;
         let earlier =
             wire::strings(names).filter_map(|name| Some((name.last_chunk().filter(|it| *it < own_sequence)?, name)));
         if let Some((_, name)) = earlier.max() {
             clients.read(client, op::GET_DATA, &format!("{}/{}", self.root, String::from_utf8_lossy(name)), true);
-            return Ok(());
+            return Ok(None);
         }
         if std::mem::replace(&mut self.last_holder, *own_sequence) >= *own_sequence {
             return Err(format!("the lock was granted out of order: {path} got it after a later contender"));
@@ -53,36 +51,38 @@ impl Lock {
         clients.delete(client, path);
         self.acquisitions += 1;
         // Skip the first holders: they get the lock before all contenders have queued up.
-        if self.acquisitions > 10 { clients.count_operation(*sent_at) } else { Ok(()) }
+        Ok((self.acquisitions > 10).then_some(*sent_at))
     }
 }
 
 impl Behaviour for Lock {
-    const KEPT_BODY_BYTES: usize = wire::FRAME_BYTES_MAX;
+    fn kept_body_bytes(&self) -> usize {
+        wire::FRAME_BYTES_MAX
+    }
 
     fn send_first_requests(&mut self, clients: &mut Clients) {
         (0..clients.count()).for_each(|client| self.contend(clients, client));
     }
 
-    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<(), String> {
+    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<Option<u64>, String> {
         // The predecessor was deleted before the watch was set, so list the contenders again.
         if (reply.op, reply.error) == (op::GET_DATA, NO_NODE) {
             self.on_event(clients, client);
-            return Ok(());
+            return Ok(None);
         }
         reply.must_succeed()?;
         // Skip the length of the created path, or the count of the listed names.
         let payload = reply.body.get(4..).unwrap_or_default();
         match reply.op {
             op::CREATE => {
-                self.contenders[client] = (String::from_utf8_lossy(payload).into_owned(), reply.sent_at);
+                self.contenders[client] = (String::from_utf8_lossy(payload).into_owned(), reply.start_ns);
                 self.on_event(clients, client);
             }
-            op::GET_CHILDREN => self.on_listed(clients, client, payload)?,
+            op::GET_CHILDREN => return self.on_listed(clients, client, payload),
             op::DELETE => self.contend(clients, client),
             _ => {}
         }
-        Ok(())
+        Ok(None)
     }
 
     fn on_event(&mut self, clients: &mut Clients, client: usize) {

@@ -41,7 +41,9 @@ impl Lookups {
 }
 
 impl Behaviour for Lookups {
-    const KEPT_BODY_BYTES: usize = OPS_PER_MULTI * PART_BYTES;
+    fn kept_body_bytes(&self) -> usize {
+        OPS_PER_MULTI * PART_BYTES
+    }
 
     fn prepare(&self, session: &mut Session) -> Result<(), String> {
         create_in_random_order(session, self.parents.len(), |topic| self.parents[topic].clone(), b"")?;
@@ -53,12 +55,12 @@ impl Behaviour for Lookups {
             .for_each(|number| self.send_next_request(clients, number % clients.count()));
     }
 
-    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<(), String> {
+    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<Option<u64>, String> {
         reply.must_succeed()?;
-        if reply.body.len() < Self::KEPT_BODY_BYTES {
+        if reply.body.len() < self.kept_body_bytes() {
             return Err(format!("a multiRead has returned fewer than {OPS_PER_MULTI} values"));
         }
         self.send_next_request(clients, client);
-        clients.count_operation(reply.sent_at)
+        Ok(Some(reply.start_ns))
     }
 }

@@ -1,10 +1,9 @@
 //! The loads of `ringkeeper bench --application`, which imitate real applications.
 //!
-//! Their clients react to replies and watch events, and their znodes are created in random order. `clients` drives the
-//! connections, and `period` measures. Each other module is one application.
+//! Their clients react to replies and watch events, and their znodes are created in random order. `period` measures.
+//! Each other module is one application.
 
 mod cleanup;
-mod clients;
 mod discovery;
 mod lock;
 mod lookups;
@@ -12,13 +11,17 @@ mod period;
 mod tables;
 mod watches;
 
+use std::time::Duration;
+
 use clap::ValueEnum;
-use clients::{Clients, Reply};
+use period::Period;
 use ringkeeper_wire::base::SplitMix64;
 
 use crate::args::DEFAULT_CONNECTIONS;
-use crate::session::Session;
-use crate::{BenchCommand, Run, measure, system};
+use crate::clients::{ClientLoop, Clients, Load, SLEEP_MAX};
+use crate::conn::{Frames, Message, Reply};
+use crate::session::{self, ANSWER_TIMEOUT, Session};
+use crate::{BenchCommand, Run, endpoint, interrupt, measure, system};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Application {
@@ -84,8 +87,10 @@ impl ApplicationArgs {
 
 /// The logic of an application's clients. A method fails if the server's reply is wrong.
 trait Behaviour {
-    /// How many bytes of each reply's body the application needs. The rest is discarded.
-    const KEPT_BODY_BYTES: usize = 128;
+    /// How many bytes of each reply's body the application needs. The rest may be discarded.
+    fn kept_body_bytes(&self) -> usize {
+        128
+    }
 
     /// The number of operations of a load that ends by itself.
     fn total_operations(&self) -> Option<u64> {
@@ -98,7 +103,8 @@ trait Behaviour {
     }
 
     fn send_first_requests(&mut self, clients: &mut Clients);
-    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<(), String>;
+    /// If the reply completes an operation that counts, returns when that operation began.
+    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<Option<u64>, String>;
     fn on_event(&mut self, _clients: &mut Clients, _client: usize) {}
 }
 
@@ -113,14 +119,19 @@ pub(crate) fn run(
     let scale = args.application.scale();
     args.cpus()?.first().map(|cpu| system::pin_to(*cpu)).transpose()?;
     let (count, outstanding) = (args.connections(), args.application.outstanding(args).unwrap_or(1));
-    let mut report = match application {
-        Application::Tables => prepare_and_run(args, session, tables::Tables::new(root, scale, count, outstanding)),
-        Application::Discovery => prepare_and_run(args, session, discovery::Discovery::new(root, scale)),
-        Application::Watches => prepare_and_run(args, session, watches::Watches::new(root, scale, count, outstanding)),
-        Application::Lock => prepare_and_run(args, session, lock::Lock::new(root, count)),
-        Application::Cleanup => prepare_and_run(args, session, cleanup::Cleanup::new(root, scale, outstanding)),
-        Application::Lookups => prepare_and_run(args, session, lookups::Lookups::new(root, scale, outstanding)),
-    }?;
+    let behaviour: Box<dyn Behaviour> = match application {
+        Application::Tables => Box::new(tables::Tables::new(root, scale, count, outstanding)),
+        Application::Discovery => Box::new(discovery::Discovery::new(root, scale)),
+        Application::Watches => Box::new(watches::Watches::new(root, scale, count, outstanding)),
+        Application::Lock => Box::new(lock::Lock::new(root, count)),
+        Application::Cleanup => Box::new(cleanup::Cleanup::new(root, scale, outstanding)),
+        Application::Lookups => Box::new(lookups::Lookups::new(root, scale, outstanding)),
+    };
+    if let Some(mut session) = session {
+        behaviour.prepare(&mut session)?;
+        session.close()?;
+    }
+    let mut report = run_load(args, behaviour)?;
     let name = application.to_possible_value().expect("none is hidden");
     report["application"] = name.get_name().into();
     report["scale"] = scale.into();
@@ -129,17 +140,63 @@ pub(crate) fn run(
     Ok(report)
 }
 
-/// Creates the application's znodes, runs its load, and returns the results.
-fn prepare_and_run(
-    args: &Run,
-    session: Option<Session>,
-    mut behaviour: impl Behaviour,
-) -> Result<serde_json::Value, String> {
-    if let Some(mut session) = session {
-        behaviour.prepare(&mut session)?;
-        session.close()?;
+/// Runs the load until the period ends, closes the sessions, and returns the results.
+fn run_load(args: &Run, behaviour: Box<dyn Behaviour>) -> Result<serde_json::Value, String> {
+    let sessions = session::open_for_load(args, &endpoint::resolve(args)?)?;
+    let mut client_loop = ClientLoop::new(sessions, behaviour.kept_body_bytes())?;
+    let mut load = ApplicationLoad { behaviour, period: Period::new(args), last_message_ns: 0 };
+    let now = client_loop.clients.read_clock();
+    // A load with a fixed amount of work is measured as a whole, without a warm-up.
+    load.behaviour.total_operations().map(|count| load.period.open_for_operations(count, now)).transpose()?;
+    load.behaviour.send_first_requests(&mut client_loop.clients);
+    let outcome = client_loop.run(&mut load);
+    // After the measurement, the end of a connection is no error.
+    if load.period.results.is_none() || !client_loop.clients.conns.iter().any(|conn| conn.is_lost) {
+        outcome?;
     }
-    Clients::open(args)?.run(&mut behaviour)
+    let _ = client_loop.close();
+    load.period.results.filter(|report| !report.is_null()).ok_or_else(|| interrupt::INTERRUPTED.into())
+}
+
+/// Passes replies and watch events to the application until the period ends. Then waits for the remaining replies.
+struct ApplicationLoad {
+    behaviour: Box<dyn Behaviour>,
+    period: Period,
+    /// When the last reply or event came. A ping's reply does not count, or a stalled load would never be noticed.
+    last_message_ns: u64,
+}
+
+impl Load for ApplicationLoad {
+    fn before_sleep(&mut self, clients: &mut Clients) -> Result<Option<Duration>, String> {
+        if self.period.results.is_none() && interrupt::is_requested() {
+            self.period.close_early(self.last_message_ns)?;
+        }
+        if self.period.results.is_some() && clients.conns.iter().all(|conn| conn.in_flight.is_empty()) {
+            return Ok(None);
+        }
+        if Duration::from_nanos(clients.now - self.last_message_ns) > ANSWER_TIMEOUT {
+            return Err(format!("no reply or event has come for {} s", ANSWER_TIMEOUT.as_secs()));
+        }
+        Ok(Some(SLEEP_MAX))
+    }
+
+    fn on_read(&mut self, clients: &mut Clients, client: usize, frames: &mut Frames<'_>) -> Result<(), String> {
+        self.period.received_bytes += frames.read_bytes as u64;
+        let now = clients.read_clock();
+        while let Some(message) = clients.conns[client].next_message(frames)? {
+            self.last_message_ns = now;
+            match message {
+                _ if self.period.results.is_some() => {}
+                Message::Event(_) => self.behaviour.on_event(clients, client),
+                Message::Reply(reply) => {
+                    if let Some(began) = self.behaviour.on_reply(clients, client, &reply)? {
+                        self.period.on_operation(began, now)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Creates the znodes with the numbers below `count`, in random order.

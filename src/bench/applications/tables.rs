@@ -86,12 +86,12 @@ impl Behaviour for Tables {
             .for_each(|number| self.send_next_request(clients, number % clients.count()));
     }
 
-    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<(), String> {
+    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<Option<u64>, String> {
         reply.must_succeed()?;
         if reply.op == op::GET_CHILDREN2 && reply.count()? < INITIAL_PARTS_PER_TABLE {
             return Err(format!("a table has {} parts instead of at least {INITIAL_PARTS_PER_TABLE}", reply.count()?));
         }
         self.send_next_request(clients, client);
-        clients.count_operation(reply.sent_at)
+        Ok(Some(reply.start_ns))
     }
 }

@@ -44,10 +44,10 @@ impl Behaviour for Watches {
         (0..clients.count()).for_each(|client| self.read_and_watch_next(clients, client, self.max_in_flight));
     }
 
-    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<(), String> {
+    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<Option<u64>, String> {
         reply.must_succeed()?;
         if reply.op == op::MULTI {
-            return Ok(());
+            return Ok(None);
         }
         self.read_and_watch_next(clients, client, 1);
         self.replies += 1;
@@ -60,7 +60,7 @@ impl Behaviour for Watches {
             sets.fold(clients.request(0, op::MULTI), |multi, set| multi.part(&set)).end_of_parts().finish();
         }
         // The first round only sets the watches.
-        if round > 0 { clients.count_operation(reply.sent_at) } else { Ok(()) }
+        Ok((round > 0).then_some(reply.start_ns))
     }
 
     /// Counts a watch event. Once the client has all events of this round, it starts to read all znodes again.

@@ -63,7 +63,7 @@ impl Mix {
                 false
             }
         };
-        RequestInfo { kind: chosen.kind(), multi }
+        RequestInfo { kind: chosen.kind(), multi, op: 0 }
     }
 
     /// Appends the operations of a multi: `size` random operations, or without a size one of each.
