@@ -3,7 +3,7 @@
 use ringkeeper_sys::errln;
 use ringkeeper_wire::base::duration::flag as parse_duration;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringkeeper_client::{Login, Options, Stores};
 use ringkeeper_remote::{ConnectArgs, LoginArgs};
@@ -463,15 +463,23 @@ impl BenchCommand {
 
     /// The name of the workload, for the report.
     pub(crate) fn workload_name(&self) -> String {
-        match (&self.keeper_bench, clap::ValueEnum::to_possible_value(&self.workload)) {
-            (Some(file), _) => file.display().to_string(),
-            (None, name) => name.map(|name| name.get_name().to_string()).unwrap_or_default(),
-        }
+        self.keeper_bench.as_ref().map_or_else(|| value_name(self.workload), |file| file.display().to_string())
     }
 
     pub(crate) fn progress(&self, text: &str) {
         if !self.output.quiet {
             errln!("bench: {text}");
+        }
+    }
+
+    /// Returns a function that prints a line of progress, unless it has done so in the last two seconds.
+    pub(crate) fn occasional_progress(&self) -> impl FnMut(std::fmt::Arguments<'_>) {
+        let mut reported_at = Instant::now();
+        move |text| {
+            if reported_at.elapsed() >= Duration::from_secs(2) {
+                reported_at = Instant::now();
+                self.progress(&text.to_string());
+            }
         }
     }
 
@@ -522,4 +530,9 @@ impl BenchCommand {
         }
         self.requests.check(self)
     }
+}
+
+/// The word for `value` on the command line.
+pub(crate) fn value_name(value: impl clap::ValueEnum) -> String {
+    value.to_possible_value().expect("no value is hidden").get_name().into()
 }

@@ -12,6 +12,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::abandoned::Servers;
+use super::args::value_name;
 use super::measure::create_all;
 use super::session::{self, Opened, Session};
 use super::{Beside, Run, endpoint, plan, system, wire};
@@ -68,8 +69,7 @@ impl Disturbance {
         stop: Arc<AtomicBool>,
     ) -> JoinHandle<Result<DisturbanceReport, String>> {
         std::thread::spawn(move || {
-            let name = clap::ValueEnum::to_possible_value(&self.what).expect("no value is hidden");
-            let what = name.get_name().to_string();
+            let what = value_name(self.what);
             self.repeat_until(what.clone(), begin, end, &stop).map_err(|e| format!("{what}: {e}"))
         })
     }

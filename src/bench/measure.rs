@@ -59,14 +59,9 @@ pub(crate) fn clean_up(args: &Run, root: &str) -> Result<(), String> {
         return Ok(());
     }
     let mut session = Session::open(&endpoint::resolve(args)?, 30_000)?;
-    let mut reported_at = Instant::now();
+    let mut progress = args.occasional_progress();
     session
-        .delete_tree(root, |removed| {
-            if reported_at.elapsed() >= Duration::from_secs(2) {
-                reported_at = Instant::now();
-                args.progress(&format!("cleaning up: {removed} znodes removed"));
-            }
-        })
+        .delete_tree(root, |removed| progress(format_args!("cleaning up: {removed} znodes removed")))
         .map_err(|e| format!("could not remove {root}: {e}"))?;
     session.close()
 }
@@ -121,13 +116,8 @@ fn check_created(path: &str, err: i32) -> Result<(), String> {
 
 /// Opens `--connections` sessions, and prints the progress.
 pub(crate) fn open_sessions(args: &Run, servers: &Servers) -> Result<Vec<Opened>, String> {
-    let mut reported_at = Instant::now();
-    session::open_many(servers, args.connections(), 60_000, |count| {
-        if reported_at.elapsed() >= Duration::from_secs(2) {
-            reported_at = Instant::now();
-            args.progress(&format!("{count} of {} sessions open", args.connections()));
-        }
-    })
+    let (mut progress, all) = (args.occasional_progress(), args.connections());
+    session::open_many(servers, all, 60_000, |count| progress(format_args!("{count} of {all} sessions open")))
 }
 
 pub(crate) fn require_server_pids(args: &Run) -> Result<&[u32], String> {
@@ -196,7 +186,7 @@ fn fill_root(
     let data = plan::value(args.value_bytes);
     let parents = args.count.div_ceil(FAN_OUT);
     let start = Instant::now();
-    let mut reported_at = start;
+    let mut progress = args.occasional_progress();
     create_all(&mut session, parents, |parent| format!("{root}/{parent:03}"), b"")?;
     let path = |number: u64| format!("{root}/{:03}/{:03}", number / FAN_OUT, number % FAN_OUT);
     // The send times of the unanswered creates. Both closures need them.
@@ -209,10 +199,9 @@ fn fill_root(
         },
         |number, err, _| {
             slowest = slowest.max(send_times.borrow_mut().pop_front().expect("a reply has its request").elapsed());
-            if number % 1024 == 0 && reported_at.elapsed() >= Duration::from_secs(2) {
-                reported_at = Instant::now();
+            if number % 1024 == 0 {
                 let rate = number as f64 / start.elapsed().as_secs_f64();
-                args.progress(&format!("{number} of {} znodes created, {rate:.0}/s", args.count));
+                progress(format_args!("{number} of {} znodes created, {rate:.0}/s", args.count));
             }
             if err == 0 { interrupt::check() } else { check_created(&path(number), err) }
         },

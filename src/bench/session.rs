@@ -9,10 +9,8 @@ use ringkeeper_wire::base::PeerAddress;
 
 use super::abandoned::{Resumption, Servers, Ticket};
 use super::endpoint::Endpoint;
+use super::wire::{NO_NODE, NOT_EMPTY};
 use super::{Run, interrupt, wire};
-
-const NO_NODE: i32 = -101;
-const NOT_EMPTY: i32 = -111;
 
 /// The cause that an error names when the stream ends before a reply.
 const CLOSED_BY_SERVER: &str = "the server closed the connection";

@@ -52,7 +52,7 @@ fn watch_rounds(args: &Run, servers: &Servers, root: &str, writer: &mut Session)
     let mut client_loop = ClientLoop::new(open_sessions(args, servers)?, expected_event.len())?;
     let data = plan::value(args.value_bytes);
     let mut round_micros = Vec::with_capacity(args.rounds);
-    let mut reported_at = Instant::now();
+    let mut progress = args.occasional_progress();
     for round in (0..args.rounds).take_while(|round| *round == 0 || !crate::interrupt::is_requested()) {
         let clients = &mut client_loop.clients;
         (0..clients.count()).for_each(|client| clients.read(client, wire::op::GET_DATA, root, true));
@@ -64,10 +64,7 @@ fn watch_rounds(args: &Run, servers: &Servers, root: &str, writer: &mut Session)
         client_loop.run(&mut events)?;
         round_micros.push(start.elapsed().as_secs_f64() * 1e6);
         writer.finish(set)?;
-        if reported_at.elapsed() >= Duration::from_secs(2) {
-            reported_at = Instant::now();
-            args.progress(&format!("round {} of {}", round + 1, args.rounds));
-        }
+        progress(format_args!("round {} of {}", round + 1, args.rounds));
     }
     client_loop.close()?;
     Ok(round_micros)

@@ -26,6 +26,9 @@ pub(crate) const XID_PING: i32 = -2;
 /// `NodeDataChanged` in a watch event (ZK: Watcher.Event.EventType).
 pub(crate) const EVENT_DATA_CHANGED: i32 = 3;
 
+pub(crate) const NO_NODE: i32 = -101;
+pub(crate) const NOT_EMPTY: i32 = -111;
+
 /// Bytes of the length that precedes each frame.
 pub(crate) const LENGTH_BYTES: usize = 4;
 /// Bytes of a reply header: xid, zxid, err.

@@ -4,9 +4,7 @@
 //! predecessor, it holds the lock. It then deletes its znode and starts again.
 
 use super::{Behaviour, Clients, Reply, scrambled};
-use crate::wire::{self, op};
-
-const NO_NODE: i32 = -101;
+use crate::wire::{self, NO_NODE, op};
 
 /// The digits at the end of a name.
 type Sequence = [u8; 10];

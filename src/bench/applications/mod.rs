@@ -17,7 +17,7 @@ use clap::ValueEnum;
 use period::Period;
 use ringkeeper_wire::base::SplitMix64;
 
-use crate::args::DEFAULT_CONNECTIONS;
+use crate::args::{DEFAULT_CONNECTIONS, value_name};
 use crate::clients::{ClientLoop, Clients, Load, SLEEP_MAX};
 use crate::conn::{Frames, Message, Reply};
 use crate::session::{self, ANSWER_TIMEOUT, Session};
@@ -132,8 +132,7 @@ pub(crate) fn run(
         session.close()?;
     }
     let mut report = run_load(args, behaviour)?;
-    let name = application.to_possible_value().expect("none is hidden");
-    report["application"] = name.get_name().into();
+    report["application"] = value_name(application).into();
     report["scale"] = scale.into();
     report["server"] = args.server().into();
     report["connections"] = args.connections().into();

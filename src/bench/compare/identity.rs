@@ -7,6 +7,7 @@ use ringkeeper_wire::base::{SplitMix64, duration};
 use serde_json::{Map, Value, json};
 
 use crate::applications::Application;
+use crate::args::value_name;
 use crate::mix::Mix;
 use crate::mix::spec::Spec;
 use crate::{BenchCommand, Run, Workload};
@@ -21,9 +22,9 @@ pub(super) fn of(args: &Run) -> Result<Identity, String> {
     let file = args.mix.as_ref().filter(|_| args.keeper_bench.is_some());
     let outstanding = if application.is_some() { args.application.outstanding(args) } else { Some(args.outstanding()) };
     let Value::Object(mut identity) = json!({
-        "workload": (application.is_none() && file.is_none()).then(|| name(args.workload)),
+        "workload": (application.is_none() && file.is_none()).then(|| value_name(args.workload)),
         "keeper-bench": file.map(checksum).transpose()?,
-        "application": application.map(name),
+        "application": application.map(value_name),
         "scale": application.map(|_| args.application.scale()),
         "connections": args.connections(),
         "outstanding": outstanding,
@@ -36,8 +37,8 @@ pub(super) fn of(args: &Run) -> Result<Identity, String> {
         "children": (has_targets && args.workload == Workload::List).then_some(args.children),
         "zipfian": requests.zipfian.then_some(true),
         "linearizable": requests.linearizable.then_some(true),
-        "extension": requests.extension.map(name),
-        "beside": args.beside.map(name),
+        "extension": requests.extension.map(value_name),
+        "beside": args.beside.map(value_name),
     }) else {
         unreachable!("the literal is an object")
     };
@@ -77,10 +78,6 @@ pub(super) fn adopt(args: &mut BenchCommand, load: &Identity) -> Result<(), Stri
         is_valid.ok_or(flag)?;
     }
     Ok(())
-}
-
-fn name(value: impl ValueEnum) -> String {
-    value.to_possible_value().expect("no value is hidden").get_name().into()
 }
 
 /// A checksum of a mix's znodes and first requests. The file's comments and server addresses do not affect it.
@@ -123,7 +120,9 @@ pub(super) fn differences(then: &Identity, now: &Identity) -> Vec<String> {
 pub(super) fn title(args: &Run) -> String {
     let (connections, outstanding) = (args.connections(), args.outstanding());
     let title = match args.application.application {
-        Some(application) => format!("{} x {}: {connections} connections", name(application), args.application.scale()),
+        Some(application) => {
+            format!("{} x {}: {connections} connections", value_name(application), args.application.scale())
+        }
         None => format!("{}: {connections} connections x {outstanding} outstanding", args.workload_name()),
     };
     title + &args.rate.map(|rate| format!(", {rate}/s")).unwrap_or_default()
