@@ -143,10 +143,7 @@ impl Disturbance {
             Some(session) => session,
             None => session.insert(Session::open(&self.servers, 30_000)?),
         };
-        match session.call(encode)? {
-            (0, _) => Ok(()),
-            (err, _) => Err(wire::error_name(err).into()),
-        }
+        wire::success(session.call(encode)?.0)
     }
 
     fn storm(&self) -> Result<(), String> {

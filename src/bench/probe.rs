@@ -71,7 +71,8 @@ fn time_requests(
         // A fixed pause could keep step with the kernel's scheduler.
         std::thread::sleep(Duration::from_micros(rng.below(2 * mean_pause_us)));
         let (session, start) = (&mut sessions[count % sessions.len()], Instant::now());
-        session.ask(&encode)?;
+        session.send(&encode)?;
+        session.finish()?;
         latency.saturating_record(start.elapsed().as_nanos() as u64);
         count += 1;
     }

@@ -244,11 +244,6 @@ fn read_frame(stream: &mut Stream) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
-/// A request whose reply has not been read yet.
-pub(crate) struct Sent {
-    xid: i32,
-}
-
 /// A blocking session for setup and cleanup.
 pub(crate) struct Session {
     pub opened: Opened,
@@ -265,11 +260,6 @@ impl Session {
     /// Wraps a connection whose handshake is done.
     pub(crate) fn from_opened(opened: Opened) -> Session {
         Session { opened, xid: 0, inbuf: Vec::new() }
-    }
-
-    fn next_xid(&mut self) -> i32 {
-        self.xid = self.xid.checked_add(1).unwrap_or(1);
-        self.xid
     }
 
     /// Sends `count` pipelined requests. `encode` gets each request's index and xid, and writes the request. `check`
@@ -343,31 +333,21 @@ impl Session {
         Ok(answer)
     }
 
-    /// Sends one request, and waits for its reply, whatever that says. Cheaper than `call`.
-    pub(crate) fn ask(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<(), String> {
-        self.send(encode)?;
-        read_frame(&mut self.opened.stream).map(drop).map_err(|e| format!("no reply from the server: {e}"))
-    }
-
-    /// Sends one request and does not wait; `finish` takes its answer.
-    pub(crate) fn send(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<Sent, String> {
-        let xid = self.next_xid();
+    /// Sends one request and does not wait. `finish` must follow.
+    pub(crate) fn send(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<(), String> {
+        self.xid = self.xid.checked_add(1).unwrap_or(1);
         let mut out = Vec::new();
-        encode(xid, &mut out);
-        self.opened.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
-        Ok(Sent { xid })
+        encode(self.xid, &mut out);
+        self.opened.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))
     }
 
-    /// Reads the reply to a request from `send`.
-    pub(crate) fn finish(&mut self, sent: Sent) -> Result<(), String> {
+    /// Reads the reply to the request of `send`, and returns its error code. The two are cheaper than `call`.
+    pub(crate) fn finish(&mut self) -> Result<i32, String> {
         let answer = read_frame(&mut self.opened.stream).map_err(|e| format!("no reply from the server: {e}"))?;
         match answer.len() {
             0..wire::HEADER_BYTES => Err(format!("the server sent a truncated reply of {} bytes", answer.len())),
-            _ if wire::int_at(&answer, 0) != sent.xid => Err("the server replied out of order".into()),
-            _ if wire::int_at(&answer, wire::REPLY_ERROR_AT) != 0 => {
-                Err(wire::error_name(wire::int_at(&answer, wire::REPLY_ERROR_AT)).into())
-            }
-            _ => Ok(()),
+            _ if wire::int_at(&answer, 0) != self.xid => Err("the server replied out of order".into()),
+            _ => Ok(wire::int_at(&answer, wire::REPLY_ERROR_AT)),
         }
     }
 
@@ -445,7 +425,7 @@ pub(crate) fn wait_until_served(servers: &Servers, timeout: Duration) -> Result<
             let (err, _) = session.call(|xid, out| wire::read(out, xid, wire::op::GET_DATA, "/", false))?;
             let took = start.elapsed();
             session.close()?;
-            if err == 0 { Ok(took) } else { Err(wire::error_name(err).to_string()) }
+            wire::success(err).map(|()| took)
         });
         match attempt {
             Ok(took) => return Ok(took),

@@ -60,10 +60,10 @@ fn watch_rounds(args: &Run, servers: &Servers, root: &str, writer: &mut Session)
         client_loop.run(&mut replies)?;
         let mut events = OneEach::new(&mut client_loop.clients, Some(&expected_event[wire::LENGTH_BYTES..]));
         let start = Instant::now();
-        let set = writer.send(|xid, out| wire::set_data(out, xid, root, &data))?;
+        writer.send(|xid, out| wire::set_data(out, xid, root, &data))?;
         client_loop.run(&mut events)?;
         round_micros.push(start.elapsed().as_secs_f64() * 1e6);
-        writer.finish(set)?;
+        wire::success(writer.finish()?)?;
         progress(format_args!("round {} of {}", round + 1, args.rounds));
     }
     client_loop.close()?;

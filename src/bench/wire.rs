@@ -274,6 +274,11 @@ pub fn error_name(code: i32) -> &'static str {
     }
 }
 
+/// Fails with the name of the error code, unless that is 0.
+pub(crate) fn success(code: i32) -> Result<(), String> {
+    if code == 0 { Ok(()) } else { Err(error_name(code).into()) }
+}
+
 /// The jute strings that follow each other in `bytes`.
 pub(crate) fn strings(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
