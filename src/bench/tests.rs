@@ -42,11 +42,12 @@ fn outcome(fault: Fault, extra_args: &[&str]) -> Result<load::Outcome, String> {
     let mirror = Mirror::start(None, 100, fault)?;
     let args = long_args(&mirror, extra_args);
     args.check()?;
-    load::run(
-        &Run { args: args.clone(), login: None, mix: None, round: 0 },
-        ROOT,
-        Plan::Templates(Templates::new(&args, ROOT)),
-    )
+    run_load(args)
+}
+
+fn run_load(args: BenchCommand) -> Result<load::Outcome, String> {
+    let plan = Plan::Templates(Templates::new(&args, ROOT));
+    load::run(&Run { args, login: None, mix: None, round: 0 }, ROOT, plan)
 }
 
 #[test]
@@ -122,13 +123,7 @@ fn an_open_loop_charges_a_stall_to_every_request_that_was_due() {
     let mut args = args(&mirror, &["--workload", "read", "--rate", "1000"]);
     args.connections = Some(1);
     args.duration = Some(Duration::from_millis(1500));
-    let tally = load::run(
-        &Run { args: args.clone(), login: None, mix: None, round: 0 },
-        ROOT,
-        Plan::Templates(Templates::new(&args, ROOT)),
-    )
-    .unwrap()
-    .tally;
+    let tally = run_load(args).unwrap().tally;
     // One request was slow, but about 400 were due meanwhile and waited 200 ms on average.
     assert!(tally.latency[0].value_at_quantile(0.9) > 100_000_000, "{}", tally.latency[0].value_at_quantile(0.9));
     let longest = if checks_speed() { 500_000_000 } else { 30_000_000_000 };
@@ -142,11 +137,7 @@ fn every_disturbance_takes_its_turn_and_is_reported() {
     for beside in Beside::value_variants() {
         let mut args = long_args(&mirror, &["--workload", "mixed", "--rate", "1000"]);
         args.beside = Some(*beside);
-        let plan = Plan::Templates(Templates::new(&args, ROOT));
-        let done = load::run(&Run { args: args.clone(), login: None, mix: None, round: 0 }, ROOT, plan)
-            .unwrap()
-            .beside
-            .unwrap();
+        let done = run_load(args).unwrap().beside.unwrap();
         assert!(done.times >= 1, "{}", done.what);
         assert!(done.slowest > Duration::ZERO);
     }
