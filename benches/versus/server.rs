@@ -1,8 +1,7 @@
 //! Configures, starts, pauses and stops one server process for a benchmark: Apache, ringkeeper or the dummy.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -122,15 +121,10 @@ impl Server {
 
     /// Sends `srvr`, and returns the value of the field `name`.
     pub(crate) fn says(&self, name: &str) -> Option<String> {
-        let ask = || -> std::io::Result<String> {
-            let mut link = TcpStream::connect(("127.0.0.1", self.port))?;
-            link.set_read_timeout(Some(WORD_PATIENCE))?;
-            link.write_all(b"srvr")?;
-            let mut answer = String::new();
-            link.read_to_string(&mut answer)?;
-            Ok(answer)
-        };
-        ask().ok()?.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
+        let mut options = ringkeeper_client::Options::new(&self.address()).ok()?;
+        options.connect_timeout = WORD_PATIENCE;
+        let answer = ringkeeper_client::ask(&options, &options.servers[0], "srvr").ok()?;
+        ringkeeper_client::field(&answer, name).map(str::to_owned)
     }
 
     pub(crate) fn address(&self) -> String {
