@@ -9,10 +9,8 @@ use ringkeeper_wire::base::PeerAddress;
 
 use super::abandoned::{Resumption, Servers, Ticket};
 use super::endpoint::Endpoint;
-use super::{interrupt, wire};
-
-const NO_NODE: i32 = -101;
-const NOT_EMPTY: i32 = -111;
+use super::wire::{NO_NODE, NOT_EMPTY};
+use super::{Run, interrupt, wire};
 
 /// The cause that an error names when the stream ends before a reply.
 const CLOSED_BY_SERVER: &str = "the server closed the connection";
@@ -101,8 +99,14 @@ impl Batch {
     }
 }
 
+/// Opens the `--connections` sessions of a load.
+pub(crate) fn open_for_load(args: &Run, servers: &Servers) -> Result<Vec<Opened>, String> {
+    let opened = open_many(servers, args.connections(), args.session_timeout_ms(), |_| {})?;
+    if args.requests.linearizable { opened.into_iter().map(linearize).collect() } else { Ok(opened) }
+}
+
 /// Asks for linearizable reads on this connection.
-pub(crate) fn linearize(opened: Opened) -> Result<Opened, String> {
+fn linearize(opened: Opened) -> Result<Opened, String> {
     let mut session = Session::from_opened(opened);
     let scheme = ringkeeper_wire::codec::extension::announced::LINEARIZABLE.as_bytes();
     // ringkeeper turns this option on when it receives an auth request with a special scheme.
@@ -169,11 +173,11 @@ fn await_close(stream: &mut Stream, timeout: Duration) -> Result<(), String> {
             }
             Err(e) => return Err(format!("closeSession: {e}")),
         }
-        while let Some(frame) = frame_at(&bytes, 0)? {
-            if ![wire::XID_PING, wire::XID_EVENT].iter().any(|xid| frame.starts_with(&xid.to_be_bytes())) {
+        while let Some(frame) = wire::take_frame(&mut &bytes[..])? {
+            if ![wire::XID_PING, wire::XID_EVENT].contains(&wire::int_at(frame, 0)) {
                 return Ok(());
             }
-            bytes.drain(..4 + frame.len());
+            bytes.drain(..wire::LENGTH_BYTES + frame.len());
         }
     }
 }
@@ -240,11 +244,6 @@ fn read_frame(stream: &mut Stream) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
-/// A request whose reply has not been read yet.
-pub(crate) struct Sent {
-    xid: i32,
-}
-
 /// A blocking session for setup and cleanup.
 pub(crate) struct Session {
     pub opened: Opened,
@@ -261,11 +260,6 @@ impl Session {
     /// Wraps a connection whose handshake is done.
     pub(crate) fn from_opened(opened: Opened) -> Session {
         Session { opened, xid: 0, inbuf: Vec::new() }
-    }
-
-    fn next_xid(&mut self) -> i32 {
-        self.xid = self.xid.checked_add(1).unwrap_or(1);
-        self.xid
     }
 
     /// Sends `count` pipelined requests. `encode` gets each request's index and xid, and writes the request. `check`
@@ -294,12 +288,8 @@ impl Session {
             }
             self.opened.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
             self.receive()?;
-            let mut at = 0;
-            while let Some(frame) = frame_at(&self.inbuf, at)? {
-                at += 4 + frame.len();
-                if frame.len() < wire::HEADER_BYTES {
-                    return Err(format!("the server sent a truncated reply of {} bytes", frame.len()));
-                }
+            let mut rest = &self.inbuf[..];
+            while let Some(frame) = wire::take_frame(&mut rest)? {
                 let xid = wire::int_at(frame, 0);
                 if xid == wire::XID_PING || xid == wire::XID_EVENT {
                     continue;
@@ -311,7 +301,7 @@ impl Session {
                 outcome = outcome.and_then(|()| check(done, err, body).inspect_err(|_| count = sent));
                 done += 1;
             }
-            self.inbuf.drain(..at);
+            self.inbuf.drain(..self.inbuf.len() - rest.len());
         }
         self.xid = xid_of(count) - 1;
         outcome
@@ -343,31 +333,21 @@ impl Session {
         Ok(answer)
     }
 
-    /// Sends one request, and waits for its reply, whatever that says. Cheaper than `call`.
-    pub(crate) fn ask(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<(), String> {
-        self.send(encode)?;
-        read_frame(&mut self.opened.stream).map(drop).map_err(|e| format!("no reply from the server: {e}"))
-    }
-
-    /// Sends one request and does not wait; `finish` takes its answer.
-    pub(crate) fn send(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<Sent, String> {
-        let xid = self.next_xid();
+    /// Sends one request and does not wait. `finish` must follow.
+    pub(crate) fn send(&mut self, encode: impl Fn(i32, &mut Vec<u8>)) -> Result<(), String> {
+        self.xid = self.xid.checked_add(1).unwrap_or(1);
         let mut out = Vec::new();
-        encode(xid, &mut out);
-        self.opened.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
-        Ok(Sent { xid })
+        encode(self.xid, &mut out);
+        self.opened.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))
     }
 
-    /// Reads the reply to a request from `send`.
-    pub(crate) fn finish(&mut self, sent: Sent) -> Result<(), String> {
+    /// Reads the reply to the request of `send`, and returns its error code. The two are cheaper than `call`.
+    pub(crate) fn finish(&mut self) -> Result<i32, String> {
         let answer = read_frame(&mut self.opened.stream).map_err(|e| format!("no reply from the server: {e}"))?;
         match answer.len() {
             0..wire::HEADER_BYTES => Err(format!("the server sent a truncated reply of {} bytes", answer.len())),
-            _ if wire::int_at(&answer, 0) != sent.xid => Err("the server replied out of order".into()),
-            _ if wire::int_at(&answer, wire::REPLY_ERROR_AT) != 0 => {
-                Err(wire::error_name(wire::int_at(&answer, wire::REPLY_ERROR_AT)).into())
-            }
-            _ => Ok(()),
+            _ if wire::int_at(&answer, 0) != self.xid => Err("the server replied out of order".into()),
+            _ => Ok(wire::int_at(&answer, wire::REPLY_ERROR_AT)),
         }
     }
 
@@ -426,18 +406,6 @@ impl Session {
     }
 }
 
-/// The frame at `at` without its length, if it is complete.
-pub(crate) fn frame_at(bytes: &[u8], at: usize) -> Result<Option<&[u8]>, String> {
-    if bytes.len() < at + 4 {
-        return Ok(None);
-    }
-    let length = usize::try_from(wire::int_at(bytes, at)).unwrap_or(usize::MAX);
-    if length > wire::FRAME_BYTES_MAX {
-        return Err(format!("the server sent a frame with the invalid length {}", wire::int_at(bytes, at)));
-    }
-    Ok(bytes.get(at + 4..at + 4 + length))
-}
-
 /// A jute vector of strings.
 fn parse_strings(body: &[u8]) -> Option<Vec<String>> {
     let count = usize::try_from(i32::from_be_bytes(body.get(..4)?.try_into().ok()?)).ok()?;
@@ -457,7 +425,7 @@ pub(crate) fn wait_until_served(servers: &Servers, timeout: Duration) -> Result<
             let (err, _) = session.call(|xid, out| wire::read(out, xid, wire::op::GET_DATA, "/", false))?;
             let took = start.elapsed();
             session.close()?;
-            if err == 0 { Ok(took) } else { Err(wire::error_name(err).to_string()) }
+            wire::success(err).map(|()| took)
         });
         match attempt {
             Ok(took) => return Ok(took),
