@@ -8,7 +8,7 @@ use ringkeeper_client::{Options, at_once};
 
 use crate::admin::AdminPorts;
 use crate::error::{CommandError, Explain, Outcome};
-use crate::shell::with_orderly_interrupt;
+use crate::signals::with_orderly_interrupt;
 
 pub fn run(mut command: BenchCommand) -> Outcome {
     command.ask_placement_with(placements);

@@ -7,7 +7,7 @@ use ringkeeper_sys::{errln, outln};
 
 use crate::error::{CommandError, Outcome};
 use crate::service::ServerFiles;
-use crate::shell::with_interrupt_message;
+use crate::signals::with_interrupt_message;
 
 #[derive(Clone, Debug, Args)]
 pub struct ImportArgs {

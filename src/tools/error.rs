@@ -12,8 +12,8 @@ use ringkeeper_sys::layout::LayoutError;
 use ringkeeper_sys::outln;
 use serde_json::{Value, json};
 
-use crate::shell::output::json_text;
-use crate::shell::text::sanitize;
+use crate::output::json_text;
+use crate::text::sanitize;
 
 pub type Outcome<T = ()> = Result<T, CommandError>;
 

@@ -15,18 +15,23 @@ pub mod container;
 pub mod convert;
 pub mod end_session;
 pub mod error;
+mod failure;
 pub mod health;
 pub mod history;
 mod huge_pages;
 mod kerberos;
 pub mod operate;
+mod output;
 pub mod serve;
 pub mod service;
 pub mod shell;
+mod signals;
 pub mod status;
 pub mod super_user;
 mod table;
+mod text;
 pub mod tune;
+mod znodes;
 
 /// Advice that is appended to an error when an admin port does not answer.
 pub(crate) const OPEN_ADMIN_PORT: &str = "The admin port is off if the server has admin.enableServer=false. To open it \

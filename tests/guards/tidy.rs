@@ -347,6 +347,10 @@ const APART: &[(&str, &[&str])] = &[
     ("machines/replica/core", &["member"]),
     // A disk is read for whoever asks.
     ("machines/replica/recovery", &["core", "member"]),
+    // What commands share is outside the shell.
+    ("tools/backup", &["shell"]),
+    ("tools/history", &["shell"]),
+    ("tools/znodes", &["shell"]),
 ];
 
 #[test]

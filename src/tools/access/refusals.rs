@@ -5,8 +5,8 @@ use ringkeeper_wire::base::WallMs;
 
 use super::{Members, fail, member_name, unwritten};
 use crate::error::Outcome;
-use crate::shell::output::{Cell, Format, Output};
-use crate::shell::text::{age, sanitize, span};
+use crate::output::{Cell, Format, Output};
+use crate::text::{age, sanitize, span};
 
 /// The most paths that are printed for one row. `--json` prints all of them.
 const PATHS_SHOWN: usize = 4;

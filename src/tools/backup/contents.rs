@@ -20,7 +20,7 @@ use super::progress::{Meter, Metered};
 use super::{is_stdio, with_path};
 use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::records::utc;
-use crate::shell::text::plural;
+use crate::text::plural;
 
 pub(crate) struct Contents {
     pub tree: Tree,

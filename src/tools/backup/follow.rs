@@ -28,7 +28,7 @@ use super::succession::Succession;
 use super::{is_stdio, print_stderr, with_path};
 use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::records::utc;
-use crate::shell::text::{parse_duration, parse_size, span};
+use crate::text::{parse_duration, parse_size, span};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use super::open::Backup;
 use super::save::Output;
 use super::{is_stdio, print_stderr, print_stdout, rotation, with_path};
 use crate::error::Outcome;
-use crate::shell::text::size;
+use crate::text::size;
 
 /// Prints one line for each snapshot, oldest first. A line begins with the file and its size.
 pub(super) fn list(path: &Path) -> Outcome {

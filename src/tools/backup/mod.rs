@@ -36,7 +36,7 @@ use ringkeeper_sys::{errln, outln};
 
 use crate::error::{Explain, Outcome};
 use crate::operate::with_path;
-use crate::shell::text::sanitize;
+use crate::text::sanitize;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct BackupArgs {

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use ringkeeper_convert::progress::Progress;
 
 use super::print_stderr;
-use crate::shell::text::size;
+use crate::text::size;
 
 pub(super) struct Meter {
     activity: String,

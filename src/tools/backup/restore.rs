@@ -24,7 +24,7 @@ use crate::error::{CommandError, Outcome};
 use crate::history::{RestoreFlags, restore_subtree};
 use crate::operate::records::utc;
 use crate::operate::{confirm, with_progress};
-use crate::shell::text::plural;
+use crate::text::plural;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RestoreArgs {

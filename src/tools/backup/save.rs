@@ -23,7 +23,7 @@ use super::succession::Succession;
 use super::{is_stdio, print_stderr, print_stdout, rotation, with_path};
 use crate::error::{CommandError, Outcome};
 use crate::operate::with_progress;
-use crate::shell::text::size;
+use crate::text::size;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SaveArgs {

@@ -14,7 +14,7 @@ use super::open::Backup;
 use super::{print_stderr, print_stdout, rotation, with_path};
 use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::records::utc;
-use crate::shell::text::plural;
+use crate::text::plural;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct VerifyArgs {

@@ -8,12 +8,12 @@ use ringkeeper_history::undo::{Plan, Step, progress};
 use ringkeeper_wire::base::{ErrorCode, path};
 
 use crate::error::Outcome;
-use crate::shell::acl::with_rights;
-use crate::shell::batch::{self, Cause, Limits, Stop};
-use crate::shell::failure::Kind;
-use crate::shell::output::note;
-use crate::shell::paths::within;
-use crate::shell::preflight;
+use crate::failure::Kind;
+use crate::output::note;
+use crate::znodes::batch::{self, Cause, Limits, Stop};
+use crate::znodes::paths::within;
+use crate::znodes::preflight;
+use crate::znodes::rights::with_rights;
 
 /// They fit the default settings of every server. An ACL may be widened only after the others are narrowed.
 const LIMITS: Limits = Limits { steps: 5000, bytes: 1_000_000, acls_are_independent: false };

@@ -13,11 +13,11 @@ use serde_json::json;
 
 use super::list::users;
 use crate::error::Outcome;
-use crate::shell::context::{Shell, ask_unless_cancelled};
-use crate::shell::failure::Kind;
-use crate::shell::given::GivenConnection;
-use crate::shell::output::{Format, note};
-use crate::shell::text::{ago, plural};
+use crate::failure::Kind;
+use crate::output::{Format, ask_unless_cancelled, note};
+use crate::text::{ago, plural};
+use crate::znodes::context::Shell;
+use crate::znodes::given::GivenConnection;
 
 #[derive(Clone, Copy)]
 pub(super) enum Choice {

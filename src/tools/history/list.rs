@@ -8,10 +8,10 @@ use ringkeeper_wire::base::SessionId;
 
 use super::source::{Place, Source, moment, print_caveats};
 use crate::error::Outcome;
+use crate::failure::{Kind, NEGATIVE_RESULT};
 use crate::operate::records::utc;
-use crate::shell::context::Shell;
-use crate::shell::failure::{Kind, NEGATIVE_RESULT};
-use crate::shell::output::{Cell, Format, Style, note};
+use crate::output::{Cell, Format, Style, note};
+use crate::znodes::context::Shell;
 
 /// How many changes one request asks for.
 const PAGE: usize = 1000;

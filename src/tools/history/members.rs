@@ -26,8 +26,8 @@ use super::request::{self, Answer, no_admin_port};
 use super::source::{all_pages, unchanged, unreadable};
 use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
 use crate::error::{CommandError, Outcome};
-use crate::shell::context::Shell;
-use crate::shell::failure::Kind;
+use crate::failure::Kind;
+use crate::znodes::context::Shell;
 
 pub(crate) struct Members {
     options: Options,

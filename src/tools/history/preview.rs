@@ -10,10 +10,9 @@ use ringkeeper_state::tree::acl::redact;
 use ringkeeper_wire::base::OPEN_ACL;
 
 use crate::error::Outcome;
-use crate::shell::acl;
-use crate::shell::context::Shell;
-use crate::shell::output::{Cell, Format, Style, note};
-use crate::shell::show::{difference, print_difference};
+use crate::output::{Cell, Format, Style, difference, note, print_difference};
+use crate::text::acl_list;
+use crate::znodes::context::Shell;
 
 /// Skipped znodes are grouped by the reason. If a reason is harmless, only this many of its paths are printed.
 const HARMLESS_SKIPS_SHOWN_MAX: usize = 5;
@@ -69,7 +68,7 @@ pub(super) fn print_skipped<'a>(shell: &Shell, left_out: impl Iterator<Item = (&
 
 /// Formats the znode's ACL, without password hashes.
 fn acl_text(znode: &Znode) -> String {
-    acl::list(&redact(&znode.acl))
+    acl_list(&redact(&znode.acl))
 }
 
 /// Describes a created or deleted znode: the start of its value, and its ACL and type unless they are the default.

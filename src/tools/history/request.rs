@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::source::unreadable;
 use crate::admin::AdminAddress;
 use crate::error::CommandError;
-use crate::shell::failure::Kind;
+use crate::failure::Kind;
 
 pub(super) type Answer<T> = Result<T, Coded<CommandError>>;
 

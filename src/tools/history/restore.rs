@@ -16,15 +16,14 @@ use super::preview;
 use super::source::unchanged;
 use crate::admin::{AdminPorts, Identity, anonymous_options, check_same_ensemble};
 use crate::error::{CommandError, Explain, Outcome};
+use crate::failure::Kind;
 use crate::operate::comma_separated;
-use crate::shell::args::CommonFlags;
-use crate::shell::batch;
-use crate::shell::context::Shell;
-use crate::shell::failure::Kind;
-use crate::shell::output::note;
-use crate::shell::paths::within;
-use crate::shell::text::plural;
-use crate::shell::walk::{Visit, Walk, WalkOptions};
+use crate::output::note;
+use crate::text::plural;
+use crate::znodes::batch;
+use crate::znodes::context::{CommonFlags, Shell};
+use crate::znodes::paths::within;
+use crate::znodes::walk::{Visit, Walk, WalkOptions};
 
 pub(crate) struct RestoreFlags {
     pub yes: bool,

@@ -17,12 +17,12 @@ use super::source::{Place, READING, Source, moment, point, print_caveats, unchan
 use super::take_back::Undo;
 use super::{choice, preview};
 use crate::error::Outcome;
+use crate::failure::Kind;
 use crate::operate::with_progress;
-use crate::shell::context::Shell;
-use crate::shell::failure::Kind;
-use crate::shell::given::GivenConnection;
-use crate::shell::output::note;
-use crate::shell::text::{ago, plural};
+use crate::output::note;
+use crate::text::{ago, plural};
+use crate::znodes::context::Shell;
+use crate::znodes::given::GivenConnection;
 
 #[derive(Clone, Debug, Args)]
 #[command(

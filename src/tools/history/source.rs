@@ -14,12 +14,11 @@ use super::members::Members;
 use super::offline;
 use crate::backup::Backup;
 use crate::error::{CommandError, Outcome};
+use crate::failure::Kind;
 use crate::operate::records::utc;
 use crate::operate::with_progress;
-use crate::shell::args::CommonFlags;
-use crate::shell::context::Shell;
-use crate::shell::failure::Kind;
-use crate::shell::output::note;
+use crate::output::note;
+use crate::znodes::context::{CommonFlags, Shell};
 
 pub(super) const READING: &str = "reading the history";
 /// A time may lie this far in the future, because this host's clock may be behind the leader's.

@@ -17,12 +17,12 @@ use super::preview;
 use super::restore::{CurrentSubtree, Target, check_all_restored};
 use super::source::{READING, print_caveats, unchanged};
 use crate::error::{CommandError, Outcome};
+use crate::failure::Kind;
 use crate::operate::with_progress;
-use crate::shell::batch;
-use crate::shell::failure::Kind;
-use crate::shell::output::note;
-use crate::shell::paths::within;
-use crate::shell::text::plural;
+use crate::output::note;
+use crate::text::plural;
+use crate::znodes::batch;
+use crate::znodes::paths::within;
 
 /// The most attempts for znodes that other clients keep changing.
 const ATTEMPTS_MAX: usize = 5;

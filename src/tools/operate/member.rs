@@ -393,7 +393,7 @@ fn wait_until_safe_to_stop(args: &OkToStopArgs) -> Outcome<[Vec<i64>; 2]> {
                 let obstacles = ensemble.obstacles(&roll);
                 match obstacles.may_stop(&roll, &ids) {
                     _ if ids.is_empty() => "the first server in --server does not report its id; give its ID".into(),
-                    Err(why) => format!("without {}, {}", server_list(&ids), crate::shell::text::sanitize(&why, "")),
+                    Err(why) => format!("without {}, {}", server_list(&ids), crate::text::sanitize(&why, "")),
                     Ok(()) => {
                         obstacles.undialable.sentences().for_each(|it| errln!("warning: {it}"));
                         let remaining_voters =

@@ -17,7 +17,7 @@ use super::disk::{Disk, Format};
 use super::{confirm, with_path, with_progress};
 use crate::error::{Explain, Outcome};
 use crate::service::ServerFiles;
-use crate::shell::text::size;
+use crate::text::size;
 
 #[derive(Clone, Debug, Args)]
 pub struct PurgeArgs {

@@ -6,19 +6,19 @@ use clap::Args;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use ringkeeper_client::{Client, Error};
-use ringkeeper_history::undo::{Rights, Step};
-use ringkeeper_state::tree::acl::{permits, redact};
+use ringkeeper_history::undo::Step;
 use ringkeeper_state::tree::acl_input::{self, is_incomplete};
-use ringkeeper_state::tree::auth::AuthRules;
-use ringkeeper_wire::base::{Acl, ErrorCode, Id, Perms};
+use ringkeeper_wire::base::{Acl, ErrorCode, Perms};
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::{Cell, note};
-use super::text::plural;
-use super::walk::{Visit, Walk, WalkOptions};
-use super::{batch, exposure, preflight};
+use super::exposure;
 use crate::error::{CommandError, Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, note};
+use crate::text::{acl_list, plural};
+use crate::znodes::context::Shell;
+use crate::znodes::rights::with_rights;
+use crate::znodes::walk::{Visit, Walk, WalkOptions};
+use crate::znodes::{batch, preflight};
 
 /// Parses an entry that is to be written. Unlike clap's own errors, its errors do not quote the argument, which may
 /// contain a password.
@@ -97,7 +97,7 @@ fn change(shell: &Shell, client: &Client, path: &str, args: &AclArgs, mut visits
         // Whoever sees the hashes may change the ACL again, and thereby gets the exact one.
         visits.retain(|visit| !(wanted.is(&visit.acl) && (visit.acl == args.entries || is_incomplete(&visit.acl))));
     }
-    let Some(old) = visits.first().map(|visit| list(&visit.acl)) else { return Ok(()) };
+    let Some(old) = visits.first().map(|visit| acl_list(&visit.acl)) else { return Ok(()) };
     // Children come first. The new ACL may shut this user out, who must still reach the rest after an interruption.
     let step = |Visit { path, stat, .. }| Step::SetAcl {
         path,
@@ -123,25 +123,5 @@ fn change(shell: &Shell, client: &Client, path: &str, args: &AclArgs, mut visits
 pub(super) fn describe_change(subject: &str, old: &str, new: &[Acl]) -> String {
     let has_admin = new.iter().any(|acl| acl.perms & Perms::ADMIN != 0);
     let warning = if has_admin { "" } else { "\nNo entry has `a`: only the super user could change it again." };
-    format!("This replaces the ACL of {subject}:\n- {old}\n+ {}{warning}", list(new))
-}
-
-/// The identities of the session. `whoAmI` returns digest users without their password hashes, so those are `x`, as in
-/// an ACL that hides them.
-pub(super) fn identities(client: &Client) -> Outcome<Vec<Id>> {
-    let redacted = |id: Id| if id.scheme == "digest" { Id::new("digest", &format!("{}:x", id.id)) } else { id };
-    Ok(client.who_am_i().wait()?.into_iter().map(redacted).collect())
-}
-
-/// Calls `plan` with the rights of the client's session. Digest users are compared by their names. If the password is
-/// in fact another one, the server refuses a write later.
-pub(crate) fn with_rights<T>(client: &Client, plan: impl FnOnce(&Rights<'_>) -> T) -> Outcome<T> {
-    let ids = identities(client)?;
-    let rules = AuthRules { x509_enabled: true, sasl_enabled: true, ..AuthRules::default() };
-    let may = |list: &[Acl], permission| permits(&redact(list), &ids, permission, &rules);
-    Ok(plan(&Rights { ids: &ids, may: &may }))
-}
-
-pub(crate) fn list(entries: &[Acl]) -> String {
-    entries.iter().map(Acl::to_string).collect::<Vec<_>>().join(" ")
+    format!("This replaces the ACL of {subject}:\n- {old}\n+ {}{warning}", acl_list(new))
 }

@@ -3,11 +3,10 @@
 use clap::{Args, Subcommand};
 use ringkeeper_remote::ConnectArgs;
 
-use super::given::GivenConnection;
-use super::output::Format;
 use super::past::When;
 use super::{acl, browse, copy, grep, lock, quota, remove, show, top, watch, write};
-use crate::error::Form;
+use crate::znodes::context::CommonFlags;
+use crate::znodes::given::GivenConnection;
 
 #[derive(Debug, Args)]
 pub struct ShellArgs {
@@ -41,42 +40,6 @@ pub(super) enum Invocation {
     Command(Box<Command>),
     /// Describe a command
     Help { command: Vec<String> },
-}
-
-#[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct CommonFlags {
-    /// Output format [default: table on a terminal, plain in a pipe]
-    #[arg(short, long, global = true, value_enum, value_name = "FORM", help_heading = "General")]
-    pub output: Option<Format>,
-    /// Print JSON, one object per line; the same as --output json
-    #[arg(long, global = true, conflicts_with = "output", help_heading = "General")]
-    pub json: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long, global = true, help_heading = "General")]
-    pub yes: bool,
-    /// Show what would change, and change nothing
-    #[arg(long, global = true, help_heading = "General")]
-    pub dry_run: bool,
-}
-
-impl CommonFlags {
-    pub(crate) fn format(self) -> Option<Format> {
-        self.json.then_some(Format::Json).or(self.output)
-    }
-
-    pub(crate) fn error_form(self) -> Form {
-        if self.format() == Some(Format::Json) { Form::Json } else { Form::Text }
-    }
-
-    /// The options of one line, on top of those of the whole shell.
-    pub(crate) fn over(self, base: CommonFlags) -> CommonFlags {
-        CommonFlags {
-            output: self.format().or(base.format()),
-            json: false,
-            yes: self.yes || base.yes,
-            dry_run: self.dry_run || base.dry_run,
-        }
-    }
 }
 
 #[derive(Debug, Subcommand)]

@@ -9,14 +9,15 @@ use ringkeeper_wire::base::{ErrorCode, Stat, path};
 use ringkeeper_wire::codec::extension::Details;
 use unicode_width::UnicodeWidthStr;
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::{Cell, Format, Output, Style, screen, start_progress};
 use super::past::{self, When};
 use super::pattern::Pattern;
-use super::walk::{Visit, Walk, WalkOptions, each_readable};
-use super::{paths, signals, text};
 use crate::error::{Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, Format, Output, Style, screen, start_progress};
+use crate::znodes::context::Shell;
+use crate::znodes::paths;
+use crate::znodes::walk::{Visit, Walk, WalkOptions, each_readable};
+use crate::{signals, text};
 
 /// `ls` colours a name by its stat, which costs one request per child. A list with more names than this is not
 /// coloured.

@@ -7,9 +7,9 @@ use std::process::{self, Command, ExitStatus};
 use ringkeeper_sys::process::bind_to_parent;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::failure::Kind;
-use super::signals;
 use crate::error::{CommandError, Outcome};
+use crate::failure::Kind;
+use crate::signals;
 
 pub(super) struct Child {
     process: process::Child,

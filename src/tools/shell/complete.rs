@@ -14,8 +14,8 @@ use rustyline::history::FileHistory;
 use rustyline::validate::Validator;
 use rustyline::{CompletionType, Config, Context, Editor, Helper};
 
-use super::output::{Output, Style};
-use super::paths;
+use crate::output::{Output, Style};
+use crate::znodes::paths;
 
 /// The limits for the lookups that one key press may cause.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,13 +9,12 @@ use std::{env, fs};
 
 use ringkeeper_client::Node;
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::note;
-use super::show::difference;
-use super::signals::SignalGuard;
-use super::text::unique_name;
 use crate::error::{Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::{difference, note};
+use crate::signals::SignalGuard;
+use crate::text::unique_name;
+use crate::znodes::context::Shell;
 
 pub(super) fn edit(shell: &Shell, path: &str) -> Outcome {
     let path = shell.path(path)?;

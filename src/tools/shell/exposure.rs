@@ -12,9 +12,10 @@ use ringkeeper_state::tree::acl::redact;
 use ringkeeper_state::tree::acl_input::{is_incomplete, restricts_reading};
 use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, path};
 
-use super::failure::Kind;
-use super::{acl, batch};
 use crate::error::{Explain, Outcome};
+use crate::failure::Kind;
+use crate::znodes::batch;
+use crate::znodes::rights::identities;
 
 /// Which znodes are protected, so that no open znode may be put below them by default.
 #[derive(Clone, Copy)]
@@ -124,7 +125,7 @@ impl Wanted {
     pub(super) fn new(client: &Client, acl: &[Acl]) -> Outcome<Wanted> {
         let (mut own, named): (Vec<_>, Vec<_>) = acl.iter().cloned().partition(|it| it.id.scheme == "auth");
         // Not every server has `whoAmI`, so ask only if necessary.
-        let mut logins = if own.is_empty() { Vec::new() } else { acl::identities(client)? };
+        let mut logins = if own.is_empty() { Vec::new() } else { identities(client)? };
         logins.retain(|id| !matches!(&*id.scheme, "ip" | "super"));
         if !logins.is_empty() {
             own = own.iter().flat_map(|it| logins.iter().map(|id| Acl { perms: it.perms, id: id.clone() })).collect();

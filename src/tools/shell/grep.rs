@@ -3,14 +3,14 @@
 use clap::Args;
 use ringkeeper_sys::gzip;
 
-use super::context::Shell;
-use super::failure::{Kind, NEGATIVE_RESULT};
-use super::output::{Cell, Format, Style, note};
 use super::pattern::Pattern;
 use super::show::UNPACKED_BYTES_MAX;
-use super::text;
-use super::walk::{Walk, WalkOptions};
 use crate::error::Outcome;
+use crate::failure::{Kind, NEGATIVE_RESULT};
+use crate::output::{Cell, Format, Style, note};
+use crate::text;
+use crate::znodes::context::Shell;
+use crate::znodes::walk::{Walk, WalkOptions};
 
 #[derive(Debug, Args)]
 pub(crate) struct Grep {

@@ -18,15 +18,16 @@ use ringkeeper_machines::admin::recipes::is_alias;
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{self, ErrorCode, SessionId};
 
-use super::context::Shell;
-use super::failure::Kind;
 use super::job::{self, Deadlines, Job};
 use super::lock_names::{Library, Name, Purpose};
-use super::output::{Cell, note};
-use super::signals::{self, SignalGuard};
 use super::watch::{Events, reconnect};
-use super::{batch, paths, text};
 use crate::error::{CommandError, Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, note};
+use crate::signals::{self, SignalGuard};
+use crate::text;
+use crate::znodes::context::Shell;
+use crate::znodes::{batch, paths};
 
 #[derive(Debug, Args)]
 pub(crate) struct Lock {

@@ -16,9 +16,10 @@
 use clap::ValueEnum;
 use ringkeeper_machines::admin::recipes::ALIAS_STEM_END;
 
-use super::failure::Kind;
-use super::{paths, text};
 use crate::error::Outcome;
+use crate::failure::Kind;
+use crate::text;
+use crate::znodes::paths;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(super) enum Library {

@@ -3,59 +3,44 @@
 //! The shell is an ordinary client, so it works with any ZooKeeper-compatible server.
 //!
 //! ```text
-//!   args.rs      the commands and their options     browse.rs    ls, tree, du, find, grep
-//!   context.rs   what all commands share            show.rs      cat, stat
-//!   failure.rs   exit codes                         write.rs     create, set, put, touch
-//!   output.rs    tables, plain text, JSON           edit.rs, acl.rs, txn.rs   edit, acl, txn
-//!   text.rs      sizes, times, escaping              copy/        cp, mv, diff, sync
-//!   paths.rs     relative paths                     watch.rs     watch, tail
-//!   walk.rs      reads a subtree                    lock.rs      lock, elect
-//!   batch.rs     makes many changes                 who.rs       who, owner, watchers
-//!   signals.rs, child.rs   Ctrl-C, programs         top.rs       the load, live
-//!   prompt.rs, complete.rs   the terminal           server_info.rs  what servers know of their clients
-//!   past.rs      --at: znodes from the history      zkcli_hints.rs  hints for zkCli.sh's commands
-//!   java_login.rs  a SASL login from a JAAS file    path_rates.rs  the load of each path, for top
-//!   job/         the program of lock and elect      lock_names.rs  their znodes' names
-//!   exposure.rs  who may read a new znode           preflight.rs  refusals that can be foreseen
-//!   given.rs     the options for a printed command  remove.rs    rm
+//!   args.rs         the commands and their options       browse.rs       ls, tree, du, find, grep
+//!   prompt.rs, complete.rs   the terminal                show.rs         cat, stat
+//!   past.rs         --at: znodes from the history        write.rs        create, set, put, touch
+//!   exposure.rs     who may read a new znode             remove.rs       rm
+//!   server_info.rs  what servers know of their clients   edit.rs, acl.rs, txn.rs   edit, acl, txn
+//!   path_rates.rs   the load of each path, for top       copy/           cp, mv, diff, sync
+//!   child.rs, job/  the programs that commands run       watch.rs        watch, tail
+//!   lock_names.rs   the znodes of lock and elect         lock.rs         lock, elect
+//!   java_login.rs   a SASL login from a JAAS file        who.rs          who, owner, watchers
+//!   zkcli_hints.rs  hints for zkCli.sh's commands        top.rs          the load, live
 //!
 //!   zkcli/, zkserver.rs, zkcleanup.rs, installation.rs   Apache's scripts
 //! ```
 
-pub(crate) mod acl;
-pub(crate) mod args;
-pub(crate) mod batch;
+mod acl;
+mod args;
 mod browse;
 mod child;
 mod complete;
-pub(crate) mod context;
 mod copy;
 mod edit;
 mod exposure;
-pub(crate) mod failure;
-pub(crate) mod given;
 mod grep;
 mod installation;
 mod java_login;
 mod job;
 mod lock;
 mod lock_names;
-pub(crate) mod output;
 mod past;
 mod path_rates;
-pub(crate) mod paths;
 mod pattern;
-pub(crate) mod preflight;
 mod prompt;
 mod quota;
 mod remove;
 mod server_info;
-pub(crate) mod show;
-pub(crate) mod signals;
-pub(crate) mod text;
+mod show;
 mod top;
 mod txn;
-pub(crate) mod walk;
 mod watch;
 mod who;
 mod write;
@@ -70,18 +55,19 @@ use std::process::ExitCode;
 
 pub use args::ShellArgs;
 use args::{Command, Invocation};
-use context::Shell;
 use installation::Installation;
+use ringkeeper_client::Options;
 
 use crate::error::Outcome;
+use crate::failure::Kind;
+use crate::znodes::context::Shell;
 pub use job::run_as_guard;
-pub(crate) use signals::{with_interrupt_message, with_orderly_interrupt};
 pub use zkcli_hints::with_zkcli_hint;
 
 /// Runs the given command. Without one, reads commands from the prompt or from standard input.
 pub fn run(args: ShellArgs) -> ExitCode {
     let mut form = args.flags.error_form();
-    let outcome = Shell::new(&args).and_then(|mut shell| match args.command {
+    let outcome = open(&args).and_then(|mut shell| match args.command {
         Some(Invocation::Command(command)) => execute(&shell, *command),
         Some(Invocation::Help { .. }) => unreachable!("the caller shows the help"),
         None if io::stdin().is_terminal() => prompt::run_interactive(&mut shell),
@@ -89,6 +75,15 @@ pub fn run(args: ShellArgs) -> ExitCode {
         None => prompt::read_script(&mut shell).inspect_err(|_| form = shell.flags.error_form()),
     });
     ExitCode::from(outcome.map_or_else(|failure| failure.report(form), |()| 0))
+}
+
+fn open(args: &ShellArgs) -> Outcome<Shell> {
+    if args.connect.server.starts_with('/') {
+        return Err(Kind::Usage.because("-s names the servers here; `stat PATH` prints what zkCli.sh's -s does"));
+    }
+    let options = args.connect.options().map_err(|why| Kind::Usage.because(why))?;
+    let options = Options { accepts_read_only: args.read_only, ..options };
+    Ok(Shell { given: args.given.clone(), ..Shell::with(options, args.admin.clone(), args.flags) })
 }
 
 /// Does the work of Apache's script, if the binary was called by the name of one.

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use clap::Args;
 use ringkeeper_wire::base::path::depth_first;
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::paths::within;
-use super::walk::Visit;
 use crate::error::{CommandError, Outcome};
+use crate::failure::Kind;
 use crate::history::source::{Source, moment, point, print_caveats};
+use crate::znodes::context::Shell;
+use crate::znodes::paths::within;
+use crate::znodes::walk::Visit;
 
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct When {

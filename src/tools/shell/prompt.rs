@@ -14,14 +14,14 @@ use rustix::termios::{self, LocalModes, OptionalActions};
 use rustyline::error::ReadlineError;
 use rustyline::history::{FileHistory, History};
 
-use super::args::{Command, CommonFlags};
+use super::args::Command;
 use super::complete::{self, Completion, escape};
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::{Cell, Output, Style, has_lost_reader, note};
-use super::signals::{self, SignalGuard};
-use super::text::sanitize;
 use crate::error::{CommandError, Explain, Form, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, Output, Style, has_lost_reader, note};
+use crate::signals::{self, SignalGuard};
+use crate::text::sanitize;
+use crate::znodes::context::{CommonFlags, Shell};
 
 #[derive(Parser)]
 #[command(name = "", no_binary_name = true, about = None, override_usage = "COMMAND [OPTIONS] [ARGUMENTS]")]

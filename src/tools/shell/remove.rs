@@ -7,13 +7,13 @@ use ringkeeper_client::{ANY_VERSION, Client, Error};
 use ringkeeper_history::undo::Step;
 use ringkeeper_wire::base::{ErrorCode, Stat, path};
 
-use super::context::Shell;
-use super::failure::Kind;
 use super::server_info::{Scope, ServerInfo};
-use super::text::{self, plural};
-use super::walk::{Walk, WalkOptions};
-use super::{batch, paths, preflight};
 use crate::error::{Explain, Outcome};
+use crate::failure::Kind;
+use crate::text::{self, plural};
+use crate::znodes::context::Shell;
+use crate::znodes::walk::{Walk, WalkOptions};
+use crate::znodes::{batch, paths, preflight};
 
 #[derive(Debug, Args)]
 pub(crate) struct Rm {

@@ -16,12 +16,12 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::note;
-use super::paths::within;
 use crate::admin::{AdminAddress, AdminPorts, Identity, anonymous_options};
 use crate::error::Outcome;
+use crate::failure::Kind;
+use crate::output::note;
+use crate::znodes::context::Shell;
+use crate::znodes::paths::within;
 
 /// A client of the ensemble. `users` and `kinds` are empty if the data comes from four-letter words.
 #[derive(Clone, Default, Deserialize)]

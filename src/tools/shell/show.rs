@@ -1,17 +1,15 @@
-//! The shell commands `cat` and `stat`, and helpers that print the difference between two values.
-
-use std::time::Duration;
+//! The shell commands `cat` and `stat`.
 
 use clap::Args;
 use ringkeeper_client::Node;
 use ringkeeper_sys::gzip;
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::{Cell, Format, Output, Style, note};
 use super::past::When;
-use super::text::{self, as_text, sanitize};
 use crate::error::{Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, Format, note};
+use crate::text::{self, as_text, sanitize};
+use crate::znodes::context::Shell;
 
 pub(super) const UNPACKED_BYTES_MAX: usize = 64 << 20;
 
@@ -119,31 +117,6 @@ pub(crate) fn stat(shell: &Shell, path: &str, when: &When) -> Outcome {
     ];
     let (keys, row): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
     shell.out().record(&keys, &row)
-}
-
-/// A unified diff, without its last line end.
-pub(crate) fn difference(old: &[u8], new: &[u8]) -> String {
-    let (Some(old), Some(new)) = (as_text(old), as_text(new)) else {
-        return format!("binary values of {} and {} bytes", old.len(), new.len());
-    };
-    let diff = similar::TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
-    let text = diff.unified_diff().missing_newline_hint(old.ends_with('\n') != new.ends_with('\n')).to_string();
-    text.trim_end_matches('\n').to_owned()
-}
-
-/// A row for a znode that differs, and below it the lines of `details`.
-pub(crate) fn print_difference(out: Output, (word, style): (&str, Style), path: &str, details: &str) -> Outcome {
-    let row = [Cell::Text(word.to_owned(), style), Cell::text(path), Cell::text(details)];
-    let is_json = out.format == Format::Json;
-    out.row(&["difference", "path", "details"], &row[..2 + usize::from(is_json)])?;
-    details.lines().filter(|_| !is_json).try_for_each(|line| {
-        let style = match line.chars().next() {
-            Some('+') => Style::Green,
-            Some('-') => Style::Red,
-            _ => Style::Dim,
-        };
-        out.line(&format!("\t{}", out.paint(style, line)))
-    })
 }
 
 #[cfg(test)]

@@ -8,14 +8,15 @@ use clap::{Args, ValueEnum};
 use ringkeeper_client::field;
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::{Cell, Format, Output, Style, note, screen};
 use super::path_rates::{PathRates, sort_by_share};
 use super::server_info::{ClientInfo, HotPath, Partial, ServerInfo};
-use super::signals::{self, POLL_INTERVAL, SignalGuard};
-use super::{text, who};
+use super::who;
 use crate::error::{CommandError, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, Format, Output, Style, note, screen};
+use crate::signals::{self, POLL_INTERVAL, SignalGuard};
+use crate::text;
+use crate::znodes::context::Shell;
 
 #[derive(Debug, Args)]
 pub(crate) struct Top {

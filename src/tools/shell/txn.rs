@@ -6,12 +6,13 @@ use std::io::{self, IsTerminal};
 use clap::Parser;
 use ringkeeper_client::{ANY_VERSION, Change, Done, Refusal};
 
-use super::context::Shell;
 use super::exposure::{self, Protection};
-use super::failure::Kind;
-use super::output::{Cell, note};
-use super::{prompt, signals, write};
+use super::{prompt, write};
 use crate::error::{Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, note};
+use crate::signals;
+use crate::znodes::context::Shell;
 
 #[derive(Parser)]
 #[command(multicall = true, disable_help_subcommand = true)]

@@ -14,11 +14,11 @@ use ringkeeper_wire::base::ErrorCode;
 use ringkeeper_wire::codec::reply::EventKind;
 
 use super::child::Child;
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::{Cell, Format, Style, note};
-use super::signals::{self, POLL_INTERVAL, SignalGuard};
 use crate::error::{Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, Format, Style, note};
+use crate::signals::{self, POLL_INTERVAL, SignalGuard};
+use crate::znodes::context::Shell;
 
 /// The most events that are queued for a slow reader. Further events are dropped, and reported as a `gap`.
 const BACKLOG: usize = 16_384;

@@ -3,12 +3,12 @@
 use ringkeeper_machines::admin::recipes::{self, Kind};
 use ringkeeper_wire::base::{WallMs, path};
 
-use super::context::Shell;
-use super::failure::NEGATIVE_RESULT;
-use super::output::{Cell, Format, Style, note};
 use super::server_info::{ClientInfo, Scope, ServerInfo};
-use super::walk::{Visit, Walk, WalkOptions};
 use crate::error::{Explain, Outcome};
+use crate::failure::NEGATIVE_RESULT;
+use crate::output::{Cell, Format, Style, note};
+use crate::znodes::context::Shell;
+use crate::znodes::walk::{Visit, Walk, WalkOptions};
 
 /// A table cell for `text`. An empty text means that the value is unknown.
 pub(super) fn text_or_none(text: &str) -> Cell {

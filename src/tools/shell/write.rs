@@ -9,13 +9,16 @@ use clap::{Args, ValueHint};
 use ringkeeper_client::{ANY_VERSION, Client, Error, Lifetime, NewNode};
 use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, Stat};
 
-use super::context::Shell;
 use super::exposure::{self, Protection, Wanted};
-use super::failure::Kind;
-use super::output::{Cell, Format};
-use super::preflight::SAFE_VALUE_BYTES;
-use super::{acl, batch, copy, signals, text};
+use super::{acl, copy};
 use crate::error::{CommandError, Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, Format};
+use crate::text::acl_list;
+use crate::znodes::batch;
+use crate::znodes::context::Shell;
+use crate::znodes::preflight::SAFE_VALUE_BYTES;
+use crate::{signals, text};
 
 /// Far above any `jute.maxbuffer` in use.
 const VALUE_BYTES_MAX: u64 = 256 << 20;
@@ -261,7 +264,7 @@ pub(super) fn put(shell: &Shell, args: &Put) -> Outcome {
             break None;
         }
         if let Some((old, stat)) = other {
-            shell.confirm(|| acl::describe_change(&path, &acl::list(&old), wanted))?;
+            shell.confirm(|| acl::describe_change(&path, &acl_list(&old), wanted))?;
             copy::replace(&client, &path, (old, stat), (wanted.clone(), data))?;
             break Some(stat.version.wrapping_add(1));
         }

@@ -103,7 +103,7 @@ impl Server {
             None => self.data_dir()?,
         };
         let user = self.installation.variable("USER").unwrap_or_default();
-        Ok(dir.join(format!("zookeeper-{user}-server-{}.out", super::text::host_name())))
+        Ok(dir.join(format!("zookeeper-{user}-server-{}.out", crate::text::host_name())))
     }
 
     fn start(&self) -> Outcome {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringkeeper_state::snapshot::Provenance;
 
 use super::observe::{Observed, Server};
-use crate::shell::text::span;
+use crate::text::span;
 
 /// A continuous backup polls twice a second, so it counts as stopped after a minute of silence.
 /// After a week it counts as abandoned, and causes no warning. The Prometheus alert does the same.

@@ -19,7 +19,7 @@ use super::observe::{Observed, Server};
 use super::verdict::Verdict;
 use super::{archive, ask, screen};
 use crate::operate::records::utc;
-use crate::shell::text::{plural, sanitize};
+use crate::text::{plural, sanitize};
 
 const TOP_DIRECTORY: &str = "ringkeeper-status";
 

@@ -16,7 +16,7 @@ use super::observe::{Admin, Server, observe};
 use crate::admin::{AdminAddress, AdminPorts, Identity};
 use crate::operate::roll::{APACHE, release};
 use crate::operate::with_progress;
-use crate::shell::text::sanitize;
+use crate::text::sanitize;
 
 /// Far more than a server exports.
 const SCRAPE_BYTES_MAX: u64 = 16 << 20;

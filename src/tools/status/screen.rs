@@ -10,8 +10,8 @@ use super::backups::Ages;
 use super::observe::{Observed, Server};
 use super::verdict::{Condition, Level, Verdict};
 use crate::operate::roll::release;
-use crate::shell::text::sanitize;
 use crate::table::{self, Field};
+use crate::text::sanitize;
 
 #[derive(Serialize)]
 struct Row<'a> {

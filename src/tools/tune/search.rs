@@ -18,8 +18,8 @@ use ringkeeper_sys::{errln, out, random};
 
 use super::fragment::Fragment;
 use crate::error::{CommandError, Outcome};
-use crate::shell::context::ask;
-use crate::shell::with_orderly_interrupt;
+use crate::output::ask;
+use crate::signals::with_orderly_interrupt;
 use crate::status::sample::{SampleArgs, printable};
 
 /// The unmeasured start of a round, in which the caches of the new CPUs fill.

@@ -9,7 +9,7 @@ use ringkeeper_wire::base::Acl;
 use super::grants::Suggestion;
 use super::uses::display;
 use super::warning::Warning;
-use crate::shell::text::span;
+use crate::text::span;
 
 pub(super) fn text(suggestion: &Suggestion, evidence: &Evidence) -> String {
     let [observed, unchanged] = [evidence.observed_ms, evidence.unchanged_ms].map(|it| span(Duration::from_millis(it)));

@@ -27,8 +27,8 @@ use ringkeeper_remote::evidence::Evidence;
 use self::warning::{Risk, Warning};
 use super::{Answers, Members, fail, member_name, unwritten};
 use crate::error::Outcome;
-use crate::shell::output::{Format, Output, note};
-use crate::shell::text::{plural, sanitize};
+use crate::output::{Format, Output, note};
+use crate::text::{plural, sanitize};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "The output contains password hashes, so save it where only you can read it.\n\n\

@@ -11,15 +11,13 @@ use super::plan::{CopyNode, Subtree};
 use super::spool::Spool;
 use super::{CopyArgs, Location, Nodes, is_path, with_root};
 use crate::error::{Form, Outcome};
-use crate::shell::acl;
-use crate::shell::context::Shell;
-use crate::shell::failure::{Kind, NEGATIVE_RESULT};
-use crate::shell::output::Style;
+use crate::failure::{Kind, NEGATIVE_RESULT};
+use crate::output::{Style, difference, print_difference};
 use crate::shell::past::{self, When};
-use crate::shell::paths::within;
-use crate::shell::show::{difference, print_difference};
-use crate::shell::text::plural;
-use crate::shell::walk::{Visit, WalkOptions};
+use crate::text::{acl_list, plural};
+use crate::znodes::context::Shell;
+use crate::znodes::paths::within;
+use crate::znodes::walk::{Visit, WalkOptions};
 
 #[derive(Debug, Args)]
 pub(crate) struct Diff {
@@ -138,7 +136,7 @@ fn print(shell: &Shell, mut old: Nodes<'_>, mut new: Nodes<'_>) -> Outcome {
                     spool.push(&(path, Change::Value(difference(old.bytes(), new.bytes()))))?;
                 }
                 if !old.has_acl_of(new) {
-                    spool.push(&(path, Change::Acl(format!("-{}\n+{}", acl::list(&old.acl), acl::list(&new.acl)))))?;
+                    spool.push(&(path, Change::Acl(format!("-{}\n+{}", acl_list(&old.acl), acl_list(&new.acl)))))?;
                 }
             }
             (Some((path, _)), None) => spool.push(&(path, Change::Removed))?,

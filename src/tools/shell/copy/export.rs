@@ -14,9 +14,9 @@ use super::files::create_private;
 use super::spool::Spool;
 use super::{Location, Nodes, lines, note_ephemerals, znodes};
 use crate::error::{Explain, Outcome};
-use crate::shell::context::Shell;
-use crate::shell::output::note;
-use crate::shell::text::unique_name;
+use crate::output::note;
+use crate::text::unique_name;
+use crate::znodes::context::Shell;
 
 /// Writes `file`, or standard output if it is `None`. A regular file is replaced atomically.
 pub(super) fn export(shell: &Shell, source: Nodes<'_>, target: &Location, file: Option<&Path>) -> Outcome {

@@ -13,10 +13,11 @@ use ringkeeper_wire::base::path;
 
 use super::plan::{CopyNode, CopyStep, Plan, Subtree};
 use crate::error::{Explain, Outcome};
-use crate::shell::failure::Kind;
-use crate::shell::output::Bar;
+use crate::failure::Kind;
+use crate::output::Bar;
 use crate::shell::write::read_value;
-use crate::shell::{paths, signals};
+use crate::signals;
+use crate::znodes::paths;
 
 const VALUE_FILE_NAME: &str = ".znode";
 const RESERVED_NAMES: [&str; 2] = [VALUE_FILE_NAME, ".git"];

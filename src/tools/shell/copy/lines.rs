@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::{CopyNode, Subtree};
 use crate::error::{Explain, Outcome};
-use crate::shell::failure::Kind;
-use crate::shell::paths;
-use crate::shell::text::as_text;
+use crate::failure::Kind;
+use crate::text::as_text;
+use crate::znodes::paths;
 
 const GZIP_START: &[u8] = &[0x1f, 0x8b];
 

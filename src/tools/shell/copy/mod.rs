@@ -23,15 +23,15 @@ use ringkeeper_state::tree::acl_input;
 use ringkeeper_wire::base::{Acl, OPEN_ACL, path};
 pub(super) use znodes::replace;
 
-use super::context::Shell;
 use super::exposure::{self, Protection, Wanted};
-use super::failure::Kind;
-use super::output::note;
-use super::paths::{join, resolve, sequence, within};
-use super::text::plural;
-use super::walk::WalkOptions;
-use super::{batch, preflight};
 use crate::error::{CommandError, Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::note;
+use crate::text::plural;
+use crate::znodes::context::Shell;
+use crate::znodes::paths::{join, resolve, sequence, within};
+use crate::znodes::walk::WalkOptions;
+use crate::znodes::{batch, preflight};
 
 /// How many overwrites and deletions are listed before the confirmation prompt.
 const SHOWN_MAX: usize = 10;

@@ -14,15 +14,15 @@ use ringkeeper_wire::base::{Stat, Zxid};
 use super::plan::{CopyNode, CopyStep, Plan, Subtree, plan};
 use super::{Location, confirm_sequences, is_path, overwrites, resolve_target, znodes};
 use crate::error::Outcome;
-use crate::shell::batch::{self, Limits};
-use crate::shell::context::Shell;
+use crate::failure::Kind;
+use crate::output::note;
 use crate::shell::exposure::{self, Protection};
-use crate::shell::failure::Kind;
-use crate::shell::output::note;
-use crate::shell::paths::{join, within};
-use crate::shell::preflight;
-use crate::shell::text::plural;
-use crate::shell::walk::WalkOptions;
+use crate::text::plural;
+use crate::znodes::batch::{self, Limits};
+use crate::znodes::context::Shell;
+use crate::znodes::paths::{join, within};
+use crate::znodes::preflight;
+use crate::znodes::walk::WalkOptions;
 
 /// A move gives up if other clients change the source in so many rounds.
 const ROUNDS_MAX: usize = 5;

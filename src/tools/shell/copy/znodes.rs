@@ -10,12 +10,13 @@ use ringkeeper_wire::base::{Acl, Perms, Stat, path};
 use super::Nodes;
 use super::plan::{CopyNode, CopyStep, Plan, Subtree};
 use crate::error::Outcome;
+use crate::failure::Kind;
 use crate::shell::exposure::{self, Protection};
-use crate::shell::failure::Kind;
-use crate::shell::paths::{join, within};
-use crate::shell::signals::SignalGuard;
-use crate::shell::walk::{Visit, Walk, WalkOptions};
-use crate::shell::{acl, batch, preflight};
+use crate::signals::SignalGuard;
+use crate::znodes::paths::{join, within};
+use crate::znodes::rights::with_rights;
+use crate::znodes::walk::{Visit, Walk, WalkOptions};
+use crate::znodes::{batch, preflight};
 
 pub(super) fn read<'a>(client: &'a Client, root: &'a str, walk_options: WalkOptions) -> Nodes<'a> {
     let entry = |Visit { path, data, acl, stat, .. }| {
@@ -103,7 +104,7 @@ fn interim_acls<'a>(client: &Client, plan: &Plan<'a>) -> Outcome<BTreeMap<&'a st
     if too_open.is_empty() {
         return Ok(BTreeMap::new());
     }
-    acl::with_rights(client, |rights| {
+    with_rights(client, |rights| {
         let interim = too_open.into_iter().map(|(path, old, new, needed)| {
             (path, (rights.acl_between(&old.acl, &new.acl, needed).0, old.stat.aversion))
         });

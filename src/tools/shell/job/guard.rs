@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_
 
 use super::{Deadlines, Ending, GUARD_NAME, Order, Report, processes, receive, send};
 use crate::shell::child::exit_code_of;
-use crate::shell::signals::{POLL_INTERVAL, SignalGuard};
+use crate::signals::{POLL_INTERVAL, SignalGuard};
 
 /// After the user's signal has ended the program, its remaining processes get this long between SIGTERM and SIGKILL.
 const LEFTOVER_GRACE_MS: u64 = 10_000;

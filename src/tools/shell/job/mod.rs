@@ -33,10 +33,10 @@ use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 
 use super::child::{cannot_run, outcome_of};
-use super::failure::Kind;
-use super::output::note;
-use super::signals;
 use crate::error::Outcome;
+use crate::failure::Kind;
+use crate::output::note;
+use crate::signals;
 
 /// The guard's name in the process list. It lacks "ringkeeper", so that killing by that name spares the guard.
 const GUARD_NAME: &str = "lock-guard";

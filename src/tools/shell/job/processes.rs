@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 
-use crate::shell::signals::POLL_INTERVAL;
+use crate::signals::POLL_INTERVAL;
 
 /// The children of each process.
 struct Tree(HashMap<Pid, Vec<Pid>>);

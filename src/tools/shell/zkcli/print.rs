@@ -5,7 +5,7 @@ use ringkeeper_sys::process::local_time;
 use ringkeeper_wire::base::Stat;
 
 pub(super) use crate::shell::installation::{err, out};
-use crate::shell::text::hex_and_ascii;
+use crate::text::hex_and_ascii;
 
 pub(super) fn stat(stat: &Stat) {
     let [ctime, mtime] = [stat.ctime, stat.mtime].map(|time| local_time(time, c"%a %b %d %H:%M:%S %Z %Y"));

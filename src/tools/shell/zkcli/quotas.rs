@@ -1,4 +1,4 @@
-//! zkCli's quota commands, with Apache's messages. `shell/quota.rs` describes the znodes.
+//! zkCli's quota commands, with Apache's messages. `znodes/quota.rs` describes the znodes.
 
 use ringkeeper_client::{ANY_VERSION, Client, NewNode};
 use ringkeeper_wire::base::path::{self, QUOTA};
@@ -7,8 +7,8 @@ use super::errors::{CliError, OrCliError, Outcome, check_path};
 use super::print::{err, out};
 use super::syntax::Call;
 use super::znodes::visit;
-use crate::shell::paths::{ancestors, join};
-use crate::shell::quota::{Figures, KEYS, LIMITS, Malformed, NO_USAGE, USAGE};
+use crate::znodes::paths::{ancestors, join};
+use crate::znodes::quota::{Figures, KEYS, LIMITS, Malformed, NO_USAGE, USAGE};
 
 fn read_figures(client: &Client, path: &str) -> Outcome<Option<Figures>> {
     let Some(node) = client.get(check_path(path)?, false).found().or_cli_error(path)? else { return Ok(None) };

@@ -11,7 +11,7 @@ use super::ZkCli;
 use super::errors::{CliError, OrCliError, Outcome, check_path, exception, handled_message};
 use super::print::{self, err, out};
 use super::syntax::Call;
-use crate::shell::paths::join;
+use crate::znodes::paths::join;
 
 const TTL_MS_MAX: i64 = (1 << 40) - 1;
 const INVALID_ACL: Error = Error::Refused(ErrorCode::InvalidAcl);

@@ -1,9 +1,9 @@
-//! Helpers for znode paths in the shell: resolving relative paths, joining, and testing for subtrees.
+//! Helpers for znode paths: resolving relative paths, joining, and testing for subtrees.
 
 use ringkeeper_wire::base::path;
 
-use super::failure::Kind;
 use crate::error::Outcome;
+use crate::failure::Kind;
 
 /// The absolute path, without `.`, `..` and spare slashes.
 pub(crate) fn resolve(cwd: &str, typed: &str) -> Outcome<String> {

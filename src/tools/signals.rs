@@ -1,4 +1,4 @@
-//! Signal handling for the shell. SIGINT, SIGTERM and SIGHUP normally terminate the process.
+//! Signal handling for commands. SIGINT, SIGTERM and SIGHUP normally terminate the process.
 //! While a command holds a [`SignalGuard`], they are only recorded, and the command calls [`check`] between its steps.
 
 use std::ffi::c_int;

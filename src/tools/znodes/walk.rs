@@ -11,10 +11,11 @@ use ringkeeper_convert::progress::Progress;
 use ringkeeper_wire::base::{Acl, Stat, path};
 use slab::Slab;
 
-use super::failure::Kind;
-use super::output::{Output, start_progress};
-use super::{paths, signals, text};
+use super::paths;
 use crate::error::{Explain, Form, Outcome};
+use crate::failure::Kind;
+use crate::output::{Output, start_progress};
+use crate::{signals, text};
 
 /// The fewest and the most requests that a round may have. Apache stops reading at 1,000 outstanding requests.
 const ROUND_REQUESTS: (usize, usize) = (48, 996);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringkeeper_wire::base::WallMs;
 pub(crate) use ringkeeper_wire::base::duration::flag as parse_duration;
+use ringkeeper_wire::base::{Acl, WallMs};
 use unicode_width::UnicodeWidthChar;
 
 const TIME_UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
@@ -97,6 +97,10 @@ pub(crate) fn host_name() -> String {
 pub(crate) fn unique_name() -> String {
     let digits = hex::encode(ringkeeper_sys::random::secret());
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
+}
+
+pub(crate) fn acl_list(entries: &[Acl]) -> String {
+    entries.iter().map(Acl::to_string).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

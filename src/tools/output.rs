@@ -1,17 +1,18 @@
-//! Prints the results of shell commands as a table, as plain text or as JSON.
+//! Prints the results of commands as a table, as plain text or as JSON.
 //! Only results go to standard output. Messages and progress go to standard error, through [`note`].
 
 use std::cell::RefCell;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anstyle::AnsiColor;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringkeeper_convert::progress::Progress;
-use ringkeeper_sys::output;
 use ringkeeper_sys::process::local_time;
+use ringkeeper_sys::{errln, output};
 use ringkeeper_wire::base::{Stat, WallMs};
 use serde_json::Value;
 use unicode_width::UnicodeWidthStr;
@@ -303,7 +304,7 @@ pub(crate) fn screen() -> (usize, usize) {
 
 /// Prints a line on standard error.
 pub(crate) fn note(text: &str) {
-    super::installation::err(sanitize(text, "\n\t"));
+    errln!("{}", sanitize(text, "\n\t"));
 }
 
 pub(crate) fn start_progress() -> Progress {
@@ -340,6 +341,42 @@ impl Drop for Bar {
             note("");
         }
     }
+}
+
+/// A unified diff, without its last line end.
+pub(crate) fn difference(old: &[u8], new: &[u8]) -> String {
+    let (Some(old), Some(new)) = (as_text(old), as_text(new)) else {
+        return format!("binary values of {} and {} bytes", old.len(), new.len());
+    };
+    let diff = similar::TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
+    let text = diff.unified_diff().missing_newline_hint(old.ends_with('\n') != new.ends_with('\n')).to_string();
+    text.trim_end_matches('\n').to_owned()
+}
+
+/// A row for a znode that differs, and below it the lines of `details`.
+pub(crate) fn print_difference(out: Output, (word, style): (&str, Style), path: &str, details: &str) -> Outcome {
+    let row = [Cell::Text(word.to_owned(), style), Cell::text(path), Cell::text(details)];
+    let is_json = out.format == Format::Json;
+    out.row(&["difference", "path", "details"], &row[..2 + usize::from(is_json)])?;
+    details.lines().filter(|_| !is_json).try_for_each(|line| {
+        let style = match line.chars().next() {
+            Some('+') => Style::Green,
+            Some('-') => Style::Red,
+            _ => Style::Dim,
+        };
+        out.line(&format!("\t{}", out.paint(style, line)))
+    })
+}
+
+/// Reads a line from the terminal. It is empty after Ctrl-C or Ctrl-D.
+pub(crate) fn ask(prompt: &str) -> Outcome<String> {
+    Ok(ask_unless_cancelled(prompt)?.unwrap_or_default())
+}
+
+/// As [`ask`], but returns `None` after Ctrl-C or Ctrl-D.
+pub(crate) fn ask_unless_cancelled(prompt: &str) -> Outcome<Option<String>> {
+    let config = rustyline::Config::builder().behavior(rustyline::Behavior::PreferTerm).build();
+    Ok(rustyline::DefaultEditor::with_config(config)?.readline(prompt).ok())
 }
 
 #[cfg(test)]

@@ -8,11 +8,11 @@ use ringkeeper_history::undo::{Step, requests};
 use ringkeeper_state::tree::ZnodeKind;
 use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL};
 
-use super::failure::Kind;
-use super::output::Bar;
 use super::paths;
-use super::signals::{self, SignalGuard};
 use crate::error::{CommandError, Explain, Outcome};
+use crate::failure::Kind;
+use crate::output::Bar;
+use crate::signals::{self, SignalGuard};
 
 /// How much one request may have.
 #[derive(Clone, Copy)]
@@ -26,7 +26,7 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// The bytes are half of the default of `jute.maxbuffer`.
-    pub(super) const SHELL: Limits = Limits { steps: 1000, bytes: 512 << 10, acls_are_independent: true };
+    pub(crate) const SHELL: Limits = Limits { steps: 1000, bytes: 512 << 10, acls_are_independent: true };
 
     pub(crate) fn transactions(self, steps: &[Step]) -> usize {
         requests(steps, self.steps, self.bytes).len()
@@ -49,7 +49,7 @@ pub(crate) enum Cause {
 }
 
 /// The verb and the path, as a dry run prints them.
-pub(super) fn describe(step: &Step) -> (&str, &str) {
+pub(crate) fn describe(step: &Step) -> (&str, &str) {
     let verb = match step {
         Step::Create { .. } => "create",
         Step::Set { .. } => "set",
@@ -60,7 +60,7 @@ pub(super) fn describe(step: &Step) -> (&str, &str) {
 }
 
 /// The znode to which the step gives an ACL, and that ACL.
-pub(super) fn acl_of(step: &mut Step) -> Option<(&str, &mut Vec<Acl>)> {
+pub(crate) fn acl_of(step: &mut Step) -> Option<(&str, &mut Vec<Acl>)> {
     match step {
         Step::Create { path, acl, .. } | Step::SetAcl { path, acl, .. } => Some((path, acl)),
         Step::Set { .. } | Step::Delete { .. } => None,
@@ -68,7 +68,7 @@ pub(super) fn acl_of(step: &mut Step) -> Option<(&str, &mut Vec<Acl>)> {
 }
 
 /// A step that creates a persistent znode.
-pub(super) fn creation(path: String, value: Option<Vec<u8>>, acl: Vec<Acl>) -> Step {
+pub(crate) fn creation(path: String, value: Option<Vec<u8>>, acl: Vec<Acl>) -> Step {
     Step::Create { path, value: value.map(Into::into), acl, kind: ZnodeKind::Persistent }
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn finishing<T>(command: &str, write: impl FnOnce() -> Outcome<T>) ->
 }
 
 /// Makes the steps for a shell command. An error says how many are made, and which is the first that is not.
-pub(super) fn apply(client: &Client, steps: &mut [Step]) -> Outcome {
+pub(crate) fn apply(client: &Client, steps: &mut [Step]) -> Outcome {
     let Err(Stop { done, unanswered, cause }) = send(client, steps, 0, Limits::SHELL) else { return Ok(()) };
     let failure = match cause {
         Cause::Signal(signal) => signal.or_interrupted(),
@@ -173,7 +173,7 @@ fn send_acls(client: &Client, steps: &mut [Step], limits: Limits) -> Sent {
 }
 
 /// `None` for a setACL.
-pub(super) fn change(step: &Step) -> Option<Change> {
+pub(crate) fn change(step: &Step) -> Option<Change> {
     Some(match step.clone() {
         Step::Create { path, value, acl, kind } => {
             let lifetime = match kind {
@@ -190,14 +190,14 @@ pub(super) fn change(step: &Step) -> Option<Change> {
 }
 
 /// The steps that create the missing znodes above `path`, empty and open to all.
-pub(super) fn missing_parents(client: &Client, path: &str) -> Vec<Step> {
+pub(crate) fn missing_parents(client: &Client, path: &str) -> Vec<Step> {
     let stats = pipelined_small(paths::ancestors(path).map(|parent| (client.stat(parent, false), parent)));
     let missing = stats.filter_map(|(stat, parent)| (stat.found() == Ok(None)).then_some(parent));
     missing.map(|parent| creation(parent.to_owned(), Some(Vec::new()), OPEN_ACL.to_vec())).collect()
 }
 
 /// Creates missing parents one by one, because other clients may need and create the same ones.
-pub(super) fn create_parents(client: &Client, parents: &[Step]) -> Outcome {
+pub(crate) fn create_parents(client: &Client, parents: &[Step]) -> Outcome {
     parents.chunks(1).try_for_each(|parent| match send_transaction(client, &mut parent.to_vec(), Limits::SHELL).2 {
         Some(Refusal { error, .. }) if Kind::of(&error) != Kind::Exists => Err(error).about(parent[0].path()),
         _ => Ok(()),

@@ -22,7 +22,7 @@ const STEPS_MAX: usize = 2500;
 const BYTES_MAX: usize = 500_000;
 
 /// The default `jute.maxbuffer` leaves room for such a value.
-pub(super) const SAFE_VALUE_BYTES: usize = 1_000_000;
+pub(crate) const SAFE_VALUE_BYTES: usize = 1_000_000;
 
 /// A version that a znode has only after two billion changes.
 const WRONG_VERSION: i32 = i32::MIN;
@@ -48,7 +48,7 @@ impl Obstacle {
 }
 
 /// Fails if a shell command would stop half way. It creates `parents` before it makes `steps`.
-pub(super) fn check(client: &Client, parents: &[Step], steps: &[Step]) -> Outcome {
+pub(crate) fn check(client: &Client, parents: &[Step], steps: &[Step]) -> Outcome {
     if parents.len() + Limits::SHELL.transactions(steps) <= 1 {
         return Ok(());
     }

@@ -5,15 +5,51 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal};
 use std::rc::Rc;
 
+use clap::Args;
 use ringkeeper_client::{Client, Options, State};
 use ringkeeper_history::undo::quoted;
 
-use super::args::{CommonFlags, ShellArgs};
-use super::failure::Kind;
 use super::given::GivenConnection;
-use super::output::{Cell, Output, note};
 use super::paths;
-use crate::error::Outcome;
+use crate::error::{Form, Outcome};
+use crate::failure::Kind;
+use crate::output::{Cell, Format, Output, ask, note};
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct CommonFlags {
+    /// Output format [default: table on a terminal, plain in a pipe]
+    #[arg(short, long, global = true, value_enum, value_name = "FORM", help_heading = "General")]
+    pub output: Option<Format>,
+    /// Print JSON, one object per line; the same as --output json
+    #[arg(long, global = true, conflicts_with = "output", help_heading = "General")]
+    pub json: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long, global = true, help_heading = "General")]
+    pub yes: bool,
+    /// Show what would change, and change nothing
+    #[arg(long, global = true, help_heading = "General")]
+    pub dry_run: bool,
+}
+
+impl CommonFlags {
+    pub(crate) fn format(self) -> Option<Format> {
+        self.json.then_some(Format::Json).or(self.output)
+    }
+
+    pub(crate) fn error_form(self) -> Form {
+        if self.format() == Some(Format::Json) { Form::Json } else { Form::Text }
+    }
+
+    /// The options of one line, on top of those of the whole shell.
+    pub(crate) fn over(self, base: CommonFlags) -> CommonFlags {
+        CommonFlags {
+            output: self.format().or(base.format()),
+            json: false,
+            yes: self.yes || base.yes,
+            dry_run: self.dry_run || base.dry_run,
+        }
+    }
+}
 
 pub(crate) struct Shell {
     pub options: Options,
@@ -31,15 +67,6 @@ pub(crate) struct Shell {
 }
 
 impl Shell {
-    pub(crate) fn new(args: &ShellArgs) -> Outcome<Shell> {
-        if args.connect.server.starts_with('/') {
-            return Err(Kind::Usage.because("-s names the servers here; `stat PATH` prints what zkCli.sh's -s does"));
-        }
-        let options = args.connect.options().map_err(|why| Kind::Usage.because(why))?;
-        let options = Options { accepts_read_only: args.read_only, ..options };
-        Ok(Shell { given: args.given.clone(), ..Shell::with(options, args.admin.clone(), args.flags) })
-    }
-
     pub(crate) fn with(options: Options, admin: Option<String>, flags: CommonFlags) -> Shell {
         Shell {
             options,
@@ -117,15 +144,4 @@ impl Shell {
         }
         Err(Kind::Usage.because("nothing was changed"))
     }
-}
-
-/// Reads a line from the terminal. It is empty after Ctrl-C or Ctrl-D.
-pub(crate) fn ask(prompt: &str) -> Outcome<String> {
-    Ok(ask_unless_cancelled(prompt)?.unwrap_or_default())
-}
-
-/// As [`ask`], but returns `None` after Ctrl-C or Ctrl-D.
-pub(crate) fn ask_unless_cancelled(prompt: &str) -> Outcome<Option<String>> {
-    let config = rustyline::Config::builder().behavior(rustyline::Behavior::PreferTerm).build();
-    Ok(rustyline::DefaultEditor::with_config(config)?.readline(prompt).ok())
 }

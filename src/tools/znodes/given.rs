@@ -16,7 +16,7 @@ pub(crate) struct GivenConnection(Vec<(String, String)>);
 
 impl GivenConnection {
     /// For a session with other servers.
-    pub(super) fn set_servers(&mut self, servers: &str) {
+    pub(crate) fn set_servers(&mut self, servers: &str) {
         self.0.retain(|(name, _)| name != "server" && name != "admin");
         self.0.push(("server".to_owned(), servers.to_owned()));
     }
