@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use ringkeeper_bench::{BenchCommand, interrupt};
 use ringkeeper_client::{Options, at_once};
 
-use crate::admin::AdminPorts;
+use crate::ensemble::AdminPorts;
 use crate::error::{CommandError, Explain, Outcome};
 use crate::signals::with_orderly_interrupt;
 

@@ -10,8 +10,8 @@ use ringkeeper_wire::base::SessionId;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::ensemble::requests::AdminPort;
 use crate::error::{Explain, Outcome};
-use crate::operate::admin_port::AdminPort;
 use crate::operate::with_progress;
 
 /// How often, and at which interval, the command looks for another member after its member has failed.

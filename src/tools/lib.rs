@@ -5,7 +5,6 @@
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod access;
-mod admin;
 pub mod adopt;
 pub mod backup;
 pub mod bench;
@@ -14,6 +13,7 @@ pub mod check;
 pub mod container;
 pub mod convert;
 pub mod end_session;
+mod ensemble;
 pub mod error;
 mod failure;
 pub mod health;

@@ -349,6 +349,7 @@ const APART: &[(&str, &[&str])] = &[
     ("machines/replica/recovery", &["core", "member"]),
     // What commands share is outside the shell.
     ("tools/backup", &["shell"]),
+    ("tools/ensemble", &["shell", "status"]),
     ("tools/history", &["shell"]),
     ("tools/znodes", &["shell"]),
 ];

@@ -16,7 +16,7 @@ use ringkeeper_remote::{ConnectArgs, http};
 use serde::de::DeserializeOwned;
 use suggest::{SuggestArgs, suggest};
 
-use crate::admin::{AdminAddress, AdminPorts};
+use crate::ensemble::{AdminAddress, AdminPorts};
 use crate::error::{CommandError, Explain, Outcome};
 use crate::operate::with_progress;
 

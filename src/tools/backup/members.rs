@@ -14,8 +14,8 @@ use ringkeeper_wire::base::{WallMs, Zxid};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::admin::{AdminAddress, AdminPorts, Identity, check_without_session, route_or_commands};
 use crate::end_session::EndWait;
+use crate::ensemble::{AdminAddress, AdminPorts, Identity, check_without_session, route_or_commands};
 use crate::error::{CommandError, Explain, Outcome};
 
 /// How long a learner may take to reach the highest zxid that any member reported.

@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 
 use super::request::{self, Answer, no_admin_port};
 use super::source::{all_pages, unchanged, unreadable};
-use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
+use crate::ensemble::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
 use crate::error::{CommandError, Outcome};
 use crate::failure::Kind;
 use crate::znodes::context::Shell;

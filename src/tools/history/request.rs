@@ -10,7 +10,7 @@ use ringkeeper_remote::http::{self, Otherwise, Sender, Transfer};
 use serde::de::DeserializeOwned;
 
 use super::source::unreadable;
-use crate::admin::AdminAddress;
+use crate::ensemble::AdminAddress;
 use crate::error::CommandError;
 use crate::failure::Kind;
 

@@ -14,7 +14,7 @@ use ringkeeper_wire::base::ErrorCode;
 use super::apply::{self, Conflicts};
 use super::preview;
 use super::source::unchanged;
-use crate::admin::{AdminPorts, Identity, anonymous_options, check_same_ensemble};
+use crate::ensemble::{AdminPorts, Identity, anonymous_options, check_same_ensemble};
 use crate::error::{CommandError, Explain, Outcome};
 use crate::failure::Kind;
 use crate::operate::comma_separated;

@@ -4,7 +4,7 @@ use clap::Args;
 use ringkeeper_remote::codes::Code;
 use ringkeeper_sys::outln;
 
-use super::admin_port::AdminPort;
+use crate::ensemble::requests::AdminPort;
 use crate::error::{Explain, Outcome};
 
 #[derive(Clone, Debug, Args)]

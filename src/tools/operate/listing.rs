@@ -7,7 +7,7 @@ use ringkeeper_sys::outln;
 use ringkeeper_wire::base::ErrorCode;
 use serde_json::json;
 
-use super::roll::{EnsembleClient, LIST_REFUSED};
+use crate::ensemble::roll::{EnsembleClient, LIST_REFUSED};
 use crate::table::{self, Field};
 
 #[derive(Clone, Copy, PartialEq, Eq)]

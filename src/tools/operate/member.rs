@@ -18,9 +18,9 @@ use ringkeeper_wire::base::{ErrorCode, ServerId};
 use ringkeeper_zab::{Member, View};
 
 use super::listing::{self, Form};
-use super::roll::EnsembleClient;
 use super::steps::{Change, NextStep};
 use super::{PROGRESS, server_list, with_progress};
+use crate::ensemble::roll::EnsembleClient;
 use crate::error::{CommandError, Outcome};
 
 #[derive(Clone, Debug, Args)]

@@ -8,19 +8,16 @@
 //!   recover.rs   `ringkeeper recover`: the plan and its checks; refound.rs writes it
 //!   detach.rs    `ringkeeper detach`
 //!   purge.rs     `ringkeeper purge`
-//!   roll.rs      who the members of a running ensemble are, and which are in sync
 //!   steps.rs     the next safe reconfig step towards the wanted members
 //!   member.rs    `ringkeeper member`, `ringkeeper ok-to-stop`; listing.rs prints the members
 //!   slow.rs      `ringkeeper slow`
 //!   handover.rs  `ringkeeper handover`
 //!   rejoin.rs    `ringkeeper rejoin`
-//!   admin_port.rs  the `--admin` option, and requests to admin ports
 //! ```
 //!
 //! The choice of the best surviving member for `recover` is in `ringkeeper_machines::replica`, so that the simulator
 //! can test it.
 
-pub(crate) mod admin_port;
 mod detach;
 pub(crate) mod disk;
 mod handover;
@@ -33,7 +30,6 @@ mod recover;
 mod recover_backup;
 pub(crate) mod refound;
 mod rejoin;
-pub(crate) mod roll;
 mod slow;
 mod steps;
 mod summary;

@@ -4,9 +4,9 @@ use clap::Args;
 use ringkeeper_sys::outln;
 use serde_json::Value;
 
-use super::admin_port::AdminPort;
 use super::server_list;
-use crate::admin::missing_writes;
+use crate::ensemble::missing_writes;
+use crate::ensemble::requests::AdminPort;
 use crate::error::{Explain, Outcome};
 
 #[derive(Clone, Debug, Args)]

@@ -5,8 +5,8 @@ use ringkeeper_remote::SlowRequest;
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::WallMs;
 
-use super::admin_port::AdminPort;
 use super::records::utc;
+use crate::ensemble::requests::AdminPort;
 use crate::error::{Explain, Outcome};
 
 #[derive(Clone, Debug, Args)]

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::admin::{AdminAddress, AdminPorts, Identity, anonymous_options};
+use crate::ensemble::{AdminAddress, AdminPorts, Identity, anonymous_options};
 use crate::error::Outcome;
 use crate::failure::Kind;
 use crate::output::note;

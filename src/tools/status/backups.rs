@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringkeeper_state::snapshot::Provenance;
 
-use super::observe::{Observed, Server};
+use crate::ensemble::observe::{Observed, Server};
 use crate::text::span;
 
 /// A continuous backup polls twice a second, so it counts as stopped after a minute of silence.

@@ -15,9 +15,10 @@ use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::WallMs;
 use serde_json::{Value, json};
 
-use super::observe::{Observed, Server};
 use super::verdict::Verdict;
-use super::{archive, ask, screen};
+use super::{archive, screen};
+use crate::ensemble::ask;
+use crate::ensemble::observe::{Observed, Server};
 use crate::operate::records::utc;
 use crate::text::{plural, sanitize};
 

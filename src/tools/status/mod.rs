@@ -1,17 +1,14 @@
 //! `ringkeeper status`: the whole ensemble on one screen, with or without a quorum.
 //!
 //! ```text
-//!   ask.rs      one question, with a bounded wait      verdict.rs  what is wrong, and the next step
-//!   backups.rs  the age of backups and history         screen.rs   the table, and JSON
-//!   observe.rs  finds the members, and asks them all   bundle.rs   the files of a report; archive.rs packs them
+//!   verdict.rs  what is wrong, and the next step       screen.rs   the table, and JSON
+//!   backups.rs  the age of backups and history         bundle.rs   the files of a report; archive.rs packs them
 //!   sample.rs   two scrapes of each member, for `tune`
 //! ```
 
 mod archive;
-pub(crate) mod ask;
 mod backups;
 mod bundle;
-mod observe;
 pub(crate) mod sample;
 mod screen;
 mod verdict;
@@ -24,9 +21,9 @@ use ringkeeper_client::Options;
 use ringkeeper_remote::ConnectArgs;
 use ringkeeper_sys::{errln, output};
 
-use self::observe::Observed;
 use self::verdict::{Condition, Verdict};
-use crate::admin::AdminAddress;
+use crate::ensemble::AdminAddress;
+use crate::ensemble::observe::{Observed, observe};
 use crate::error::{CommandError, Outcome};
 use crate::operate::with_progress;
 
@@ -84,7 +81,7 @@ pub fn run(args: &StatusArgs) -> Outcome {
 fn until_good(options: &Options, admin: &[AdminAddress], seconds: u64) -> (Observed, Verdict) {
     let began = Instant::now();
     loop {
-        let observed = observe::observe(options, admin);
+        let observed = observe(options, admin);
         let verdict = verdict::evaluate(&observed);
         if verdict.condition == Condition::Good || began.elapsed().as_secs() >= seconds {
             return (observed, verdict);

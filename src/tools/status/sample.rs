@@ -11,10 +11,10 @@ use ringkeeper_remote::http::{self, Sender, Transfer};
 use ringkeeper_sys::layout::OURS;
 use ringkeeper_wire::base::PeerAddress;
 
-use super::ask::{self, with_hard_timeout};
-use super::observe::{Admin, Server, observe};
-use crate::admin::{AdminAddress, AdminPorts, Identity};
-use crate::operate::roll::{APACHE, release};
+use crate::ensemble::ask::{self, with_hard_timeout};
+use crate::ensemble::observe::{Admin, Server, observe};
+use crate::ensemble::roll::{APACHE, release};
+use crate::ensemble::{AdminAddress, AdminPorts, Identity};
 use crate::operate::with_progress;
 use crate::text::sanitize;
 

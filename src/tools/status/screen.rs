@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::backups::Ages;
-use super::observe::{Observed, Server};
 use super::verdict::{Condition, Level, Verdict};
-use crate::operate::roll::release;
+use crate::ensemble::observe::{Observed, Server};
+use crate::ensemble::roll::release;
 use crate::table::{self, Field};
 use crate::text::sanitize;
 

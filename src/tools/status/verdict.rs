@@ -15,8 +15,8 @@ use ringkeeper_remote::roll::Roll;
 use ringkeeper_wire::base::ServerId;
 
 use super::backups::Ages;
-use super::observe::{Observed, Server};
-use crate::operate::roll::{APACHE, LIST_REFUSED, release};
+use crate::ensemble::observe::{Observed, Server};
+use crate::ensemble::roll::{APACHE, LIST_REFUSED, release};
 use crate::operate::server_list;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -20,9 +20,9 @@ use ringkeeper_zab::Member;
 use super::{
     Deadline, GRACE, MemberArgs, UNCHANGED, cannot_ask, change, check_client_port, parse_line, transient_reason,
 };
+use crate::ensemble::roll::EnsembleClient;
 use crate::error::Outcome;
 use crate::operate::listing::{self, Form};
-use crate::operate::roll::EnsembleClient;
 use crate::operate::steps::Change;
 use crate::operate::{comma_separated, with_progress};
 

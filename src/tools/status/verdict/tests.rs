@@ -5,11 +5,11 @@ use ringkeeper_wire::phrases::{ACCESS_RULES, NOT_IN_FORCE, REFUSING, WOULD_NOT_S
 use ringkeeper_zab::View;
 use serde_json::json;
 
-use super::super::ask::Srvr;
-use super::super::observe::{Admin, match_the_rest};
 use super::super::screen;
 use super::*;
-use crate::admin::{AdminAddress, Identity};
+use crate::ensemble::ask::Srvr;
+use crate::ensemble::observe::{Admin, match_the_rest};
+use crate::ensemble::{AdminAddress, Identity};
 
 /// Builds an ensemble from one state per member. `-N` means N transactions behind, and `!` means that the disk hangs.
 fn ensemble(states: &str) -> Observed {

@@ -17,8 +17,8 @@ use ringkeeper_wire::base::{PeerAddress, ServerId, Zxid};
 use ringkeeper_zab::{Member, View};
 use serde_json::Value;
 
+use super::ask;
 use super::route_or_commands;
-use crate::status::ask;
 
 /// Apache ZooKeeper's default for `jute.maxbuffer`.
 const APACHE_DEFAULT_MAXBUFFER: u64 = 0xfffff;

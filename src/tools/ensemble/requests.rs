@@ -7,8 +7,8 @@ use ringkeeper_remote::{ConnectArgs, http};
 use ringkeeper_sys::errln;
 use serde_json::Value;
 
-use super::with_progress;
-use crate::admin::AdminPorts;
+use crate::ensemble::AdminPorts;
+use crate::operate::with_progress;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AdminPort {
@@ -24,7 +24,7 @@ pub(crate) struct AdminPort {
 impl AdminPort {
     /// Learns the other members' admin ports from one member. Sends the request to the next of them each time the
     /// iterator advances.
-    pub(super) fn ask_others(
+    pub(crate) fn ask_others(
         &self,
         method: &str,
         target: &str,
@@ -37,7 +37,7 @@ impl AdminPort {
 
     /// Asks the ports of a list in `--admin` one by one, as the iterator advances. Ports that do not identify themselves are
     /// reported and skipped. Errors: no port answers.
-    pub(super) fn ask_each(
+    pub(crate) fn ask_each(
         &self,
         method: &str,
         target: &str,

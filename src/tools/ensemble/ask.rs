@@ -13,14 +13,14 @@ use ringkeeper_wire::base::{ErrorCode, PeerAddress};
 use ringkeeper_zab::View;
 use serde_json::Value;
 
-use crate::admin::AdminAddress;
-use crate::operate::roll::read_member_list;
+use super::roll::read_member_list;
+use crate::ensemble::AdminAddress;
 
 /// Added to `connect_timeout`. The client needs this time to diagnose why a server closed the connection.
 const GRACE: Duration = Duration::from_millis(2500);
 
 /// Runs `ask` on a new thread, and abandons that thread if it does not finish in time.
-pub(super) fn with_hard_timeout<T: Send + 'static>(
+pub(crate) fn with_hard_timeout<T: Send + 'static>(
     options: &Options,
     server: &PeerAddress,
     ask: impl FnOnce(&Options, &PeerAddress) -> Result<T, Error> + Send + 'static,

@@ -2,7 +2,11 @@
 //!
 //! A request without a login gives the [`Identity`] of the server behind a port.
 
+pub(crate) mod ask;
 mod identity;
+pub(crate) mod observe;
+pub(crate) mod requests;
+pub(crate) mod roll;
 mod same_ensemble;
 
 use std::time::Duration;

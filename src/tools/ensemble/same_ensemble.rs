@@ -9,10 +9,10 @@ use ringkeeper_remote::http;
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::PeerAddress;
 
+use super::ask::is_same;
+use super::roll::read_member_list;
 use super::{AdminAddress, IDENTIFY_TIMEOUT, Identity, anonymous_options};
 use crate::operate::comma_separated;
-use crate::operate::roll::read_member_list;
-use crate::status::ask::is_same;
 
 const RETRY: Duration = Duration::from_millis(50);
 

@@ -17,12 +17,12 @@ use ringkeeper_zab::{Member, View};
 use serde_json::Value;
 
 use super::ask::{self, Srvr, in_parallel};
-use crate::admin::{AdminAddress, Identity, replace_wildcard_host};
+use super::roll::{PORT_UNKNOWN, client_ports, forwarded_ports, has_exact_port};
+use crate::ensemble::{AdminAddress, Identity, replace_wildcard_host};
 use crate::operate::comma_separated;
-use crate::operate::roll::{PORT_UNKNOWN, client_ports, forwarded_ports, has_exact_port};
 
 #[derive(Debug, Default)]
-pub(super) struct Observed {
+pub(crate) struct Observed {
     /// `None`: the list of members is not known, or there is none.
     pub roll: Option<Roll>,
     /// The member list dates from a server's start, so it may miss a later reconfig.
@@ -43,7 +43,7 @@ pub(super) struct Observed {
 }
 
 #[derive(Debug)]
-pub(super) struct Server {
+pub(crate) struct Server {
     pub id: Option<ServerId>,
     pub address: Option<PeerAddress>,
     /// The server was not queried, because its client port is unknown.
@@ -54,7 +54,7 @@ pub(super) struct Server {
 
 /// An admin port that is known to be this server's.
 #[derive(Clone, Debug)]
-pub(super) struct Admin {
+pub(crate) struct Admin {
     pub address: AdminAddress,
     pub identity: Identity,
     /// The console's health page.
@@ -128,13 +128,13 @@ struct Discovery<'a> {
     admins: BTreeMap<AdminAddress, Result<Identity, String>>,
 }
 
-pub(super) fn observe(options: &Options, explicit_admins: &[AdminAddress]) -> Observed {
+pub(crate) fn observe(options: &Options, explicit_admins: &[AdminAddress]) -> Observed {
     let mut discovery = Discovery { options, explicit_admins, seeds: Vec::new(), admins: BTreeMap::new() };
     let (mut addresses, mut seen) = (options.servers.clone(), BTreeSet::new());
     addresses.retain(|it| seen.insert(it.clone()));
     let admins = addresses.iter().map(|it| discovery.admin_on(&it.host)).chain(explicit_admins.iter().cloned());
     let guessed: Vec<_> =
-        at_once(if explicit_admins.is_empty() { &addresses } else { &[] }, |it| crate::admin::guess(options, it));
+        at_once(if explicit_admins.is_empty() { &addresses } else { &[] }, |it| crate::ensemble::guess(options, it));
     let admins = Vec::from_iter(BTreeSet::from_iter(admins.chain(guessed)));
     (discovery.seeds, discovery.admins) = in_parallel(
         || at_once(&addresses, |it| SeedServer::ask(options, it)),
@@ -362,7 +362,7 @@ fn match_by_host(server: &mut Server, unmatched_addresses: &mut Vec<Server>) {
 /// - One address and one member: they are paired.
 /// - All addresses are silent, or all look for a leader: each member gets that state, but no address.
 /// - The answers differ: the addresses are shown without ids. A guess could send the operator to the wrong server.
-pub(super) fn match_the_rest(servers: &mut [Server], unmatched_addresses: &mut Vec<Server>) {
+pub(crate) fn match_the_rest(servers: &mut [Server], unmatched_addresses: &mut Vec<Server>) {
     let unknown = Vec::from_iter(servers.iter_mut().filter(|it| it.is_port_unknown));
     if unknown.len() != unmatched_addresses.len() || unmatched_addresses.iter().any(|it| it.srvr.is_serving()) {
         return;
@@ -388,14 +388,14 @@ pub(super) fn match_the_rest(servers: &mut [Server], unmatched_addresses: &mut V
 }
 
 impl Observed {
-    pub(super) fn obstacles(&self, roll: &Roll) -> Obstacles {
+    pub(crate) fn obstacles(&self, roll: &Roll) -> Obstacles {
         let answers = self.servers.iter().filter_map(|it| Some((it.id?, &*it.srvr.text)));
         let certificate_problem = self.certificate_problems().pop_first().map(str::to_owned);
         Obstacles { certificate_problem, ..Obstacles::of(roll, answers) }
     }
 
     /// Reads both ports, because a member without a leader reports certificate problems only on its admin port.
-    pub(super) fn certificate_problems(&self) -> BTreeSet<&str> {
+    pub(crate) fn certificate_problems(&self) -> BTreeSet<&str> {
         let at_admin_ports = self.servers.iter().filter_map(Server::identity).flat_map(|it| &it.certificate_problems);
         let at_client_ports = self.servers.iter().flat_map(|it| certificate_problems(&it.srvr.text));
         at_client_ports.chain(at_admin_ports.map(String::as_str)).collect()
@@ -404,7 +404,7 @@ impl Observed {
 
 impl Server {
     /// The web console uses the same names for these states.
-    pub(super) fn state(&self) -> &str {
+    pub(crate) fn state(&self) -> &str {
         match self.srvr.field("Mode") {
             Some(mode) => mode,
             None if self.is_port_unknown => "unknown",
@@ -413,26 +413,26 @@ impl Server {
         }
     }
 
-    pub(super) fn is_pod(&self) -> bool {
+    pub(crate) fn is_pod(&self) -> bool {
         self.address.as_ref().is_some_and(|at| at.host.contains(".svc."))
     }
 
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match (self.id, &self.address) {
             (Some(id), _) => id.to_string(),
             (None, address) => comma_separated(address),
         }
     }
 
-    pub(super) fn identity(&self) -> Option<&Identity> {
+    pub(crate) fn identity(&self) -> Option<&Identity> {
         self.admin.as_ref().ok().map(|admin| &admin.identity)
     }
 
-    pub(super) fn jute_maxbuffer(&self) -> Option<u64> {
+    pub(crate) fn jute_maxbuffer(&self) -> Option<u64> {
         self.identity()?.jute_maxbuffer
     }
 
-    pub(super) fn version(&self) -> Option<&str> {
+    pub(crate) fn version(&self) -> Option<&str> {
         self.srvr.field("Zookeeper version").or_else(|| self.identity()?.version.as_deref())
     }
 }
