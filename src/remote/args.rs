@@ -37,6 +37,15 @@ pub struct ConnectArgs {
     stores: Stores,
 }
 
+// A command that gives the flag a narrower meaning replaces its help, with `mut_arg`.
+#[derive(Clone, Debug, Default, clap::Args)]
+#[group(skip)]
+pub struct AdminArg {
+    /// Admin addresses of members, separated by commas [default: found from --server, usually port 8080]
+    #[arg(id = "admin", long = "admin", env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
+    pub list: Option<String>,
+}
+
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Connection")]
 pub struct LoginArgs {

@@ -13,6 +13,7 @@ use login::Credentials;
 pub use login::{Otherwise, Sender};
 use ringkeeper_auth::tls;
 use ringkeeper_wire::base::PeerAddress;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 pub use transfer::{Head, Transfer};
 
@@ -53,6 +54,12 @@ pub fn request_with_code(options: &Options, server: &str, method: &str, target: 
 
 pub fn request_as(sender: Sender<'_>, options: &Options, server: &str, method: &str, target: &str) -> Answer {
     with_port(options, server, |port| exchange(port, port.credentials(sender)?, method, target))?
+}
+
+/// Converts the JSON that `server` has sent into the type of that answer.
+pub fn parse<T: DeserializeOwned>(server: &str, answer: Value) -> Result<T, Error> {
+    serde_json::from_value(answer)
+        .map_err(|error| Error::Protocol(format!("the answer of {server} is not understood: {error}")))
 }
 
 /// An admin port, and how one attempt reaches it.

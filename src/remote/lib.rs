@@ -25,5 +25,5 @@ pub mod stopping;
 pub mod time_flags;
 pub mod undialable;
 
-pub use args::{ConnectArgs, LoginArgs};
+pub use args::{AdminArg, ConnectArgs, LoginArgs};
 pub use slow::SlowRequest;

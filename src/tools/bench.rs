@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use ringkeeper_bench::{BenchCommand, interrupt};
 use ringkeeper_client::{Options, at_once};
 
-use crate::ensemble::AdminPorts;
+use crate::ensemble::Ensemble;
 use crate::error::{CommandError, Explain, Outcome};
 use crate::signals::with_orderly_interrupt;
 
@@ -31,13 +31,13 @@ pub fn run(mut command: BenchCommand) -> Outcome {
 
 /// Leaves out the servers whose admin port does not answer, or does not tell.
 fn placements(options: &Options, admin: Option<&str>) -> BTreeMap<String, String> {
-    let Ok(ports) = AdminPorts::new(options, admin) else { return BTreeMap::new() };
+    let Ok(ensemble) = Ensemble::new(options.clone(), admin) else { return BTreeMap::new() };
     let ask = |address: &_| {
-        let identity = ports.identify(options, address).ok()?;
+        let identity = ensemble.identify(address).ok()?;
         let name = identity.id.map_or("the server".to_owned(), |id| format!("server {id}"));
         // A variable may name the admin port of other servers.
         options.servers.iter().any(|it| Some(it.port) == identity.client_port).then_some((name, identity.placement?))
     };
-    let found: Vec<_> = at_once(&ports.addresses, ask);
+    let found: Vec<_> = at_once(ensemble.ports(), ask);
     found.into_iter().flatten().collect()
 }

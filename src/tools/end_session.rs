@@ -10,7 +10,7 @@ use ringkeeper_wire::base::SessionId;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::ensemble::requests::AdminPort;
+use crate::ensemble::requests::ServerArgs;
 use crate::error::{Explain, Outcome};
 use crate::operate::with_progress;
 
@@ -58,7 +58,7 @@ pub struct EndSessionArgs {
     json: bool,
 
     #[command(flatten)]
-    server: AdminPort,
+    server: ServerArgs,
 }
 
 pub fn run(args: &EndSessionArgs) -> Outcome {
@@ -74,10 +74,10 @@ pub fn run(args: &EndSessionArgs) -> Outcome {
 }
 
 fn end(args: &EndSessionArgs) -> Result<Value, String> {
-    let (session, options) = (args.session, args.server.options()?);
-    let mut server = args.server.any(&options)?;
+    let (session, ensemble) = (args.session, args.server.ensemble.open()?);
+    let (options, mut server) = (&ensemble.options, ensemble.any()?.to_string());
     // If this fails, the request itself reports why.
-    let inquire = |server: &str| http::request(&options, server, "GET", &format!("/member?session={session}"));
+    let inquire = |server: &str| http::request(options, server, "GET", &format!("/member?session={session}"));
     let member = inquire(&server).unwrap_or_default();
     let wait = EndWait::deserialize(&member["end_wait"]).unwrap_or_default();
     let waits = wait.holders > 0 && !args.now;
@@ -118,6 +118,6 @@ fn end(args: &EndSessionArgs) -> Result<Value, String> {
         }
         // The leader goes on meanwhile, and any member can report the outcome.
         std::thread::sleep(RETRY_INTERVAL);
-        server = args.server.any(&options).unwrap_or(server);
+        server = ensemble.any().map_or(server, |it| it.to_string());
     }
 }

@@ -1,6 +1,7 @@
 //! The commands of the binary. Each has a module here, with its flags and its work.
 //!
-//! The commands share `error` (how a failure is printed), `admin` (which admin port to ask) and `table`.
+//! The commands share `ensemble` (how to find the members), `znodes` (work through a session), `error` and `failure`
+//! (why a command has failed), `output`, `table` and `text` (how results are printed), and `signals`.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 

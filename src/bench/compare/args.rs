@@ -23,6 +23,10 @@ pub type AskPlacement = fn(&Options, Option<&str>) -> BTreeMap<String, String>;
     .multiple(true)
     .conflicts_with_all(["measure", "server_pid"]))]
 #[command(group = clap::ArgGroup::new("reference").args(["against", "baseline", "compare"]))]
+#[command(mut_arg("admin", |arg| arg.help(
+    "The servers' admin addresses, which tell --save and --baseline how their threads are pinned [default: found from \
+     --server, usually port 8080]"
+)))]
 pub(crate) struct CompareArgs {
     /// Run the load on these servers too, in alternating rounds, and say whether --server is better or worse
     #[arg(long, value_name = "HOST:PORT")]
@@ -39,10 +43,8 @@ pub(crate) struct CompareArgs {
     /// The name of --server in the output and in a saved file; a second --name is for the other side
     #[arg(long, short = 'n', requires = "in_rounds", value_name = "NAME")]
     pub name: Vec<String>,
-    /// The servers' admin addresses, which tell --save and --baseline how their threads are pinned [default: found
-    /// from --server, usually port 8080]
-    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
-    pub admin: Option<String>,
+    #[command(flatten)]
+    pub admin: ringkeeper_remote::AdminArg,
     /// Count a difference up to this size as noise, and twice as much for p99 [default: 5, or 10 with saved runs]
     #[arg(long, requires = "reference", value_parser = parse_percent, value_name = "PERCENT")]
     #[arg(conflicts_with_all = ["sweep", "measure", "server_pid"])]

@@ -46,7 +46,9 @@ impl Side {
     pub(super) fn placement(&self) -> BTreeMap<String, String> {
         let options = &self.args.compare;
         let ask = options.ask_placement.filter(|_| options.against.is_none() || options.save.is_some());
-        ask.zip(self.args.client_options().ok()).map(|(ask, it)| ask(&it, options.admin.as_deref())).unwrap_or_default()
+        ask.zip(self.args.client_options().ok())
+            .map(|(ask, it)| ask(&it, options.admin.list.as_deref()))
+            .unwrap_or_default()
     }
 
     /// Without `--duration`, makes the rounds of all sides long enough for the slowest kind of request.

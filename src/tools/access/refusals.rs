@@ -3,7 +3,8 @@
 use ringkeeper_remote::refusals::{EnsembleTable, MemberState, PathRow, Row};
 use ringkeeper_wire::base::WallMs;
 
-use super::{Members, fail, member_name, unwritten};
+use super::{ask_members, fail, member_name, unwritten};
+use crate::ensemble::EnsembleArgs;
 use crate::error::Outcome;
 use crate::output::{Cell, Format, Output};
 use crate::text::{age, sanitize, span};
@@ -21,12 +22,12 @@ pub(super) struct RefusalsArgs {
     json: bool,
 
     #[command(flatten)]
-    members: Members,
+    ensemble: EnsembleArgs,
 }
 
 pub(super) fn refusals(args: &RefusalsArgs) -> Outcome {
     let out = Output::new(Some(Format::Table));
-    let table = EnsembleTable::of(args.members.ask("/access/refusals").map_err(|why| fail(2, &why))?);
+    let table = EnsembleTable::of(ask_members(&args.ensemble, "/access/refusals")?);
     if args.json { out.json(&serde_json::json!(table)) } else { print(out, &table) }.map_err(unwritten)?;
     match table.is_complete {
         true => Ok(()),

@@ -418,7 +418,7 @@ impl<'a> ContinuousBackup<'a> {
     }
 
     fn fetch(&self, member: &Member, query: &str) -> Result<Answer, Stop> {
-        let (options, target) = (&self.members.options, format!("/backup/transactions?{query}"));
+        let (options, target) = (&self.members.ensemble.options, format!("/backup/transactions?{query}"));
         let failed = |error| Stop::Member(unanswered(error));
         let transfer =
             Transfer::get(Sender::User(Otherwise::Warn), options, &member.address, &target, options.connect_timeout);

@@ -1,13 +1,14 @@
 //! Finds the members of an ensemble through their admin ports, and chooses the member for a backup or a restore.
 //!
 //! The search starts at the ports from the command line. A ringkeeper member also reports the admin ports of the other
-//! members. Apache ZooKeeper does not.
+//! members. Apache ZooKeeper does not. Unlike other commands, a continuous backup outlives the ports that it has
+//! started with, so the reported ports are kept.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
-use ringkeeper_client::{Cause, Error, Options, at_once, parse_address};
+use ringkeeper_client::{Cause, Error, at_once, parse_address};
 use ringkeeper_remote::{ConnectArgs, http};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::{WallMs, Zxid};
@@ -15,7 +16,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::end_session::EndWait;
-use crate::ensemble::{AdminAddress, AdminPorts, Identity, check_without_session, route_or_commands};
+use crate::ensemble::{AdminAddress, Ensemble, EnsembleArgs, Identity, check_without_session, route_or_commands};
 use crate::error::{CommandError, Explain, Outcome};
 
 /// How long a learner may take to reach the highest zxid that any member reported.
@@ -24,10 +25,6 @@ const RETRY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct MemberArgs {
-    /// Admin addresses of members, separated by commas [default: found from --server, usually port 8080]
-    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
-    pub admin: Option<String>,
-
     /// How long to wait for a member that sends nothing during a save or restore
     #[arg(long, default_value = "5m", value_parser = ringkeeper_remote::time_flags::timeout, value_name = "TIME")]
     timeout: Duration,
@@ -37,7 +34,7 @@ pub(super) struct MemberArgs {
     server_is_named: bool,
 
     #[command(flatten)]
-    pub connect: ConnectArgs,
+    ensemble: EnsembleArgs,
 }
 
 /// The answer of `/backup/source`.
@@ -199,10 +196,9 @@ impl MemberStates {
 }
 
 pub(super) struct Members {
-    pub options: Options,
+    pub ensemble: Ensemble,
     /// The value of `--timeout`.
     pub idle_timeout: Duration,
-    pub ports: AdminPorts,
     /// The user set both `--admin` and `--server`, and it is not yet checked that they refer to the same ensemble.
     must_check_server: bool,
     connect: ConnectArgs,
@@ -210,22 +206,21 @@ pub(super) struct Members {
     reported_ports: BTreeMap<i64, String>,
     /// The ensemble id of the member that sent `reported_ports`. A server at such a port must not belong to another
     /// ensemble.
-    ensemble: Option<String>,
+    reported_in: Option<String>,
 }
 
 impl Members {
     pub(super) fn new(args: &MemberArgs) -> Outcome<Members> {
-        let options = args.connect.options()?;
-        let ports = AdminPorts::new(&options, args.admin.as_deref()).or_code("RK7013")?;
-        let (idle_timeout, must_check_server) = (args.timeout, args.server_is_named && !ports.is_guess);
+        let EnsembleArgs { admin, connect } = args.ensemble.clone();
+        let ensemble = Ensemble::new(connect.options()?, admin.list.as_deref()).or_code("RK7013")?;
+        let (idle_timeout, must_check_server) = (args.timeout, args.server_is_named && !ensemble.is_guess());
         Ok(Members {
-            options,
+            ensemble,
             idle_timeout,
-            ports,
             must_check_server,
-            connect: args.connect.clone(),
+            connect,
             reported_ports: BTreeMap::new(),
-            ensemble: None,
+            reported_in: None,
         })
     }
 
@@ -234,7 +229,7 @@ impl Members {
         if self.connect.is_rereadable()
             && let Ok(options) = self.connect.options()
         {
-            self.options = options;
+            self.ensemble.options = options;
         }
     }
 
@@ -242,7 +237,7 @@ impl Members {
     /// client port.
     pub(super) fn check_server(&mut self, member: &Member) -> Outcome {
         if self.must_check_server {
-            check_without_session(&self.options, &AdminAddress::parse(&member.address)?).or_code("RK7013")?;
+            check_without_session(&self.ensemble.options, &AdminAddress::parse(&member.address)?).or_code("RK7013")?;
         }
         self.must_check_server = false;
         Ok(())
@@ -253,7 +248,7 @@ impl Members {
     /// Errors: the given ports belong to several ensembles.
     pub(super) fn query_members(&mut self) -> Outcome<MemberStates> {
         let mut states = MemberStates::default();
-        let answers: Vec<_> = at_once(&self.ports.addresses, |address| self.ask_given(address));
+        let answers: Vec<_> = at_once(self.ensemble.ports(), |address| self.ask_given(address));
         answers.into_iter().for_each(|answer| states.add(answer));
         for member in &states.members {
             let is_other_ensemble = |other: &&Member| {
@@ -271,13 +266,12 @@ impl Members {
         {
             let listed = member.facts.members.iter();
             self.reported_ports = listed.filter_map(|it| Some((it.id, member.resolve(&it.admin)?))).collect();
-            self.ensemble.clone_from(&member.facts.ensemble);
+            self.reported_in.clone_from(&member.facts.ensemble);
         }
         let has_answered = |id: i64| states.members.iter().any(|member| member.facts.id == Some(id));
         // An address from `--admin` that has just failed is not asked a second time.
         let has_failed = |at: &String| {
-            !self.ports.is_guess
-                && self.ports.addresses.iter().any(|it| it.to_string() == *at)
+            self.ensemble.named.iter().any(|it| it.to_string() == *at)
                 && states.members.iter().all(|member| member.address != *at)
         };
         let missing: Vec<_> =
@@ -295,7 +289,7 @@ impl Members {
             if states.members.iter().any(is_eligible) {
                 return Ok(states);
             }
-            if states.members.is_empty() || began.elapsed() >= self.options.connect_timeout {
+            if states.members.is_empty() || began.elapsed() >= self.ensemble.options.connect_timeout {
                 return Err(states.not_found_error(wanted));
             }
             std::thread::sleep(RETRY);
@@ -332,14 +326,14 @@ impl Members {
 
     fn ask_given(&self, address: &AdminAddress) -> Result<Member, Fault> {
         // A guessed port may belong to another program. Identify it without a login before sending the password.
-        if self.ports.is_guess {
-            self.ports.identify(&self.options, address).map_err(|error| Fault {
+        if self.ensemble.is_guess() {
+            self.ensemble.identify(address).map_err(|error| Fault {
                 is_unreachable: true,
                 ..Fault::of(&error, format!("{error} (name the admin port with --admin)"))
             })?;
         }
         let member = self.ask(&address.to_string()).map_err(|error| match error {
-            Error::Login(_) if self.options.login.is_none() => {
+            Error::Login(_) if self.ensemble.options.login.is_none() => {
                 Fault::of(&error, format!("{error} (give --user and --password-file)"))
             }
             _ => Fault::of(&error, error.to_string()),
@@ -354,10 +348,10 @@ impl Members {
             is_about_credentials: false,
         };
         // The reporting member may have guessed the port, so it gets the login only if it is that member's.
-        if self.options.login.is_some() {
+        if self.ensemble.options.login.is_some() {
             let identity = AdminAddress::parse(address)
                 .map_err(Error::unreachable)
-                .and_then(|it| Identity::ask(&self.options, &it));
+                .and_then(|it| Identity::ask(&self.ensemble.options, &it));
             let identity = identity.map_err(|error| Fault {
                 is_unreachable: true,
                 ..Fault::of(&error, format!("member {id}: {error}"))
@@ -367,14 +361,14 @@ impl Members {
             }
         }
         let member = self.ask(address).map_err(|error| Fault::of(&error, format!("member {id}: {error}")))?;
-        if member.facts.id != Some(id) || !member.may_belong_to(self.ensemble.as_ref()) {
+        if member.facts.id != Some(id) || !member.may_belong_to(self.reported_in.as_ref()) {
             return Err(unknown());
         }
         Ok(member)
     }
 
     fn ask(&self, address: &str) -> Result<Member, Error> {
-        let get = |target| http::request_logged_in(&self.options, address, "GET", target);
+        let get = |target| http::request_logged_in(&self.ensemble.options, address, "GET", target);
         let route = || Ok(serde_json::from_value(get("/backup/source")?).map(|facts| (Product::Ringkeeper, facts)));
         let commands = || Ok(Ok(by_commands(&get("/commands/server_stats")?, &get("/commands/configuration")?)));
         let (product, facts) = route_or_commands(route, commands)?

@@ -105,7 +105,7 @@ pub(super) fn run(args: &RestoreArgs) -> Outcome {
     if let Some(path) = &args.path {
         return subtree(args, path, &members);
     }
-    if !members.options.chroot.is_empty() {
+    if !members.ensemble.options.chroot.is_empty() {
         return Err(unchanged("--server has a chroot, but a restore replaces all data")
             .hint("give --path to restore a subtree"));
     }
@@ -174,7 +174,7 @@ fn check_fit(contents: &Contents, bytes: u64, reachable: &[Member]) -> Result<()
 /// its quorum.
 fn free_disk_space(bytes: u64, members: &Members, reachable: &[Member]) -> Result<(), String> {
     let (options, target) = (
-        Options { connect_timeout: members.idle_timeout, ..members.options.clone() },
+        Options { connect_timeout: members.idle_timeout, ..members.ensemble.options.clone() },
         format!("/backup/room?bytes={bytes}"),
     );
     let reachable = Vec::from_iter(reachable.iter().filter(|it| it.is_serving() && it.facts.limits.is_some()));
@@ -190,7 +190,7 @@ fn subtree(args: &RestoreArgs, top: &str, members: &Members) -> Outcome {
     if !path::is_valid(top) {
         return Err(format!("--path `{top}` is not the path of a znode, such as /app").into());
     }
-    let (top, contents) = (members.options.server_path(top), load(args).map_err(unchanged)?);
+    let (top, contents) = (members.ensemble.options.server_path(top), load(args).map_err(unchanged)?);
     // A path that is not in the backup is usually a typo. Restoring it would delete the current subtree.
     if contents.tree.get(&top).is_none() {
         return Err(unchanged(format!("the backup has no znode {top} at {}", contents.zxid_and_time())));
@@ -201,7 +201,7 @@ fn subtree(args: &RestoreArgs, top: &str, members: &Members) -> Outcome {
     znodes.extend(upwards(&top).skip(1).flat_map(|ancestor| contents.subtree(ancestor, Some(0))));
     drop(contents);
     let flags = RestoreFlags { yes: args.yes, dry_run: args.dry_run, only_missing: args.only_missing };
-    restore_subtree(&members.options, &members.ports, args.is_server_named.0, &top, znodes, flags)
+    restore_subtree(&members.ensemble, args.is_server_named.0, &top, znodes, flags)
 }
 
 fn unchanged(why: impl Into<CommandError>) -> CommandError {
@@ -251,7 +251,7 @@ fn upload(contents: &Contents, bytes: u64, is_now: bool, members: &Members, lead
     // The leader is silent while it waits for sessions to expire.
     let wait = leader.facts.end_wait;
     let patience = members.idle_timeout + if wait.holders > 0 && !is_now { wait.limit() } else { Duration::ZERO };
-    let transfer = Transfer::post(&members.options, &leader.address, &target, bytes, patience);
+    let transfer = Transfer::post(&members.ensemble.options, &leader.address, &target, bytes, patience);
     let mut transfer = transfer.map_err(|why| refused(why.to_string()))?;
     let head = transfer.head().map_err(|why| refused(why.to_string()))?;
     // The leader sends `100 Continue` if it accepts the upload.

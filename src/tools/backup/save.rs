@@ -241,7 +241,7 @@ pub(super) fn download_from_any(
     output: &mut Output,
     is_eligible: fn(&Member) -> bool,
 ) -> Result<Saved, Fault> {
-    let (options, idle_timeout, mut errors) = (members.options.clone(), members.idle_timeout, Vec::new());
+    let (options, idle_timeout, mut errors) = (members.ensemble.options.clone(), members.idle_timeout, Vec::new());
     let mut all_codes = Vec::new();
     for member in members.sources(is_eligible).map_err(|why| Fault::Source(why, Vec::new()))? {
         match download(&options, idle_timeout, &member, output) {

@@ -1,5 +1,4 @@
-//! The individual requests that `ringkeeper status` sends to a server.
-//! Each has a hard timeout, which holds even if the server or DNS hangs.
+//! Single requests to a server. Each has a hard timeout, which holds even if the server or DNS hangs.
 
 use std::net::ToSocketAddrs;
 use std::sync::mpsc::channel;
@@ -13,8 +12,8 @@ use ringkeeper_wire::base::{ErrorCode, PeerAddress};
 use ringkeeper_zab::View;
 use serde_json::Value;
 
+use super::AdminAddress;
 use super::roll::read_member_list;
-use crate::ensemble::AdminAddress;
 
 /// Added to `connect_timeout`. The client needs this time to diagnose why a server closed the connection.
 const GRACE: Duration = Duration::from_millis(2500);

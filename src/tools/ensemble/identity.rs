@@ -17,8 +17,7 @@ use ringkeeper_wire::base::{PeerAddress, ServerId, Zxid};
 use ringkeeper_zab::{Member, View};
 use serde_json::Value;
 
-use super::ask;
-use super::route_or_commands;
+use super::{ask, route_or_commands};
 
 /// Apache ZooKeeper's default for `jute.maxbuffer`.
 const APACHE_DEFAULT_MAXBUFFER: u64 = 0xfffff;
@@ -31,12 +30,14 @@ pub(crate) struct AdminAddress {
 }
 
 impl AdminAddress {
-    pub(crate) fn parse_list(list: &str) -> Result<Vec<AdminAddress>, String> {
+    pub(super) fn parse_list(list: &str) -> Result<Vec<AdminAddress>, String> {
         let ports = Vec::from_iter(list.split(',').map(str::trim).filter(|port| !port.is_empty()));
         if ports.is_empty() {
             return Err("--admin names no admin port".to_owned());
         }
-        ports.into_iter().map(AdminAddress::parse).collect()
+        let mut ports = ports.into_iter().map(AdminAddress::parse).collect::<Result<Vec<_>, _>>()?;
+        ports.dedup();
+        Ok(ports)
     }
 
     pub(crate) fn parse(text: &str) -> Result<AdminAddress, String> {

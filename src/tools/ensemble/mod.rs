@@ -1,6 +1,16 @@
-//! Finds the admin ports for a command. They come from `--admin`, or are guessed from the hosts in `--server`.
+//! How every command finds the members of an ensemble: through [`Ensemble`], which holds `--server` and `--admin`.
 //!
-//! A request without a login gives the [`Identity`] of the server behind a port.
+//! Without `--admin`, admin ports are guessed from the hosts in `--server`. A request without a login gives the
+//! [`Identity`] of the server behind a port, and with it the other members.
+//!
+//! | a command needs | it uses | which works |
+//! |---|---|---|
+//! | any one admin port, and perhaps the others | [`Ensemble::choose`], [`Ensemble::others`] | without a quorum |
+//! | an answer of some or all admin ports | `requests.rs` | without a quorum |
+//! | all that can be known of each member | `observe.rs` | without a quorum, and with either port alone |
+//! | who is in sync, to change or stop members | `roll.rs` | only with a quorum, but without any admin port |
+//!
+//! `ask.rs` has single requests with a hard timeout. `same_ensemble.rs` checks that both flags mean one ensemble.
 
 pub(crate) mod ask;
 mod identity;
@@ -9,12 +19,12 @@ pub(crate) mod requests;
 pub(crate) mod roll;
 mod same_ensemble;
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 pub(crate) use identity::{AdminAddress, Identity, missing_writes, replace_wildcard_host};
-use ringkeeper_client::at_once;
-use ringkeeper_client::{Error, Options};
-use ringkeeper_remote::http;
+use ringkeeper_client::{Error, Options, at_once};
+use ringkeeper_remote::{AdminArg, ConnectArgs, http};
 use ringkeeper_wire::base::PeerAddress;
 pub(crate) use same_ensemble::{check_same_ensemble, check_without_session};
 
@@ -57,7 +67,7 @@ fn local_808n_address(server: &PeerAddress) -> Option<AdminAddress> {
 ///
 /// For a local server such as `localhost:2182`, port 8082 is considered too. It is chosen if its server has the client
 /// port 2182, and the server at port 8080 does not.
-pub(crate) fn guess(options: &Options, server: &PeerAddress) -> AdminAddress {
+fn guess(options: &Options, server: &PeerAddress) -> AdminAddress {
     let usual = AdminAddress::with_default_port(&server.host);
     let options =
         Options { connect_timeout: options.connect_timeout.min(LOCAL_IDENTIFY_TIMEOUT), ..anonymous_options(options) };
@@ -66,27 +76,63 @@ pub(crate) fn guess(options: &Options, server: &PeerAddress) -> AdminAddress {
     local_808n_address(server).filter(|numbered| !has_client_port(&usual) && has_client_port(numbered)).unwrap_or(usual)
 }
 
-pub(crate) struct AdminPorts {
-    pub addresses: Vec<AdminAddress>,
-    /// True without `--admin`. A guessed port may belong to another program or server, which must not get the password.
-    pub is_guess: bool,
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct EnsembleArgs {
+    #[command(flatten)]
+    pub admin: AdminArg,
+    #[command(flatten)]
+    pub connect: ConnectArgs,
 }
 
-impl AdminPorts {
-    /// `list`: the value of `--admin`.
-    pub(crate) fn new(options: &Options, list: Option<&str>) -> Result<AdminPorts, String> {
-        let usual = || Ok(options.servers.iter().map(|server| guess(options, server)).collect());
-        let mut addresses = list.map_or_else(usual, AdminAddress::parse_list)?;
-        addresses.dedup();
-        Ok(AdminPorts { addresses, is_guess: list.is_none() })
+impl EnsembleArgs {
+    /// Reads the stores and the password, but contacts no server.
+    pub(crate) fn open(&self) -> Result<Ensemble, String> {
+        Ensemble::new(self.connect.options()?, self.admin.list.as_deref())
+    }
+}
+
+pub(crate) struct Ensemble {
+    pub options: Options,
+    /// The ports in `--admin`.
+    pub named: Vec<AdminAddress>,
+    /// Without `--admin`, a port for each server in `--server`. They are guessed when they are first needed.
+    guessed: OnceLock<Vec<AdminAddress>>,
+}
+
+impl Ensemble {
+    /// `admin` is the value of `--admin`.
+    pub(crate) fn new(options: Options, admin: Option<&str>) -> Result<Ensemble, String> {
+        let named = admin.map_or(Ok(Vec::new()), AdminAddress::parse_list)?;
+        Ok(Ensemble { options, named, guessed: OnceLock::new() })
+    }
+
+    /// True without `--admin`. A guessed port may belong to another program or server, which must not get the password.
+    pub(crate) fn is_guess(&self) -> bool {
+        self.named.is_empty()
+    }
+
+    /// The admin ports at which the search starts.
+    pub(crate) fn ports(&self) -> &[AdminAddress] {
+        if self.is_guess() { self.guessed.get_or_init(|| self.guess_ports()) } else { &self.named }
+    }
+
+    fn guess_ports(&self) -> Vec<AdminAddress> {
+        let mut ports: Vec<_> = at_once(&self.options.servers, |server| guess(&self.options, server));
+        ports.dedup();
+        ports
+    }
+
+    /// Asks who is at `address`, without a login. The answer may be from any server.
+    pub(crate) fn identity_at(&self, address: &AdminAddress) -> Result<Identity, Error> {
+        Identity::ask(&anonymous_options(&self.options), address)
     }
 
     /// Identifies the server at `address`. Fails if it does not answer, or if a guessed port does not show that it
     /// belongs to a server in `--server`.
-    pub(crate) fn identify(&self, options: &Options, address: &AdminAddress) -> Result<Identity, Error> {
-        let identity = Identity::ask(&anonymous_options(options), address)?;
+    pub(crate) fn identify(&self, address: &AdminAddress) -> Result<Identity, Error> {
+        let (identity, options) = (self.identity_at(address)?, &self.options);
         match &identity.client_ports[..] {
-            ports if !self.is_guess || options.servers.iter().any(|it| ports.contains(&it.port)) => Ok(identity),
+            ports if !self.is_guess() || options.servers.iter().any(|it| ports.contains(&it.port)) => Ok(identity),
             [port, ..] => Err(Error::Protocol(format!(
                 "{address} belongs to the server with the client port {port}, which --server does not name"
             ))),
@@ -98,32 +144,20 @@ impl AdminPorts {
         }
     }
 
-    /// Chooses the port to use. Prefers a ringkeeper server that is ready, then any ringkeeper server, then any server.
-    pub(crate) fn choose(&self, options: &Options) -> Result<AdminAddress, String> {
-        if let Some(only) = self.single_explicit_address() {
-            return Ok(only.clone());
-        }
-        self.identify_best(options).map(|(address, _)| address)
-    }
-
-    /// As [`AdminPorts::choose`], with the port's identity. A single named port is chosen even if it gives none.
-    pub(crate) fn choose_and_identify(&self, options: &Options) -> Result<(AdminAddress, Option<Identity>), String> {
-        match (self.identify_best(options), self.single_explicit_address()) {
-            (Ok((address, identity)), _) => Ok((address, Some(identity))),
-            (Err(_), Some(only)) => Ok((only.clone(), None)),
-            (Err(why), None) => Err(why),
+    /// Chooses the port to use. A single named port is chosen without being asked.
+    pub(crate) fn choose(&self) -> Result<AdminAddress, String> {
+        match &self.named[..] {
+            [only] => Ok(only.clone()),
+            _ => self.identify_best().map(|(address, _)| address),
         }
     }
 
-    fn single_explicit_address(&self) -> Option<&AdminAddress> {
-        self.addresses.first().filter(|_| self.addresses.len() == 1 && !self.is_guess)
-    }
-
-    /// Asks the ports with the preferences of [`AdminPorts::choose`]. `is_list_current` identifies ringkeeper.
-    pub(crate) fn identify_best(&self, options: &Options) -> Result<(AdminAddress, Identity), String> {
+    /// Prefers a ringkeeper server that is ready, then any ringkeeper server, then any server. `is_list_current`
+    /// identifies ringkeeper.
+    pub(crate) fn identify_best(&self) -> Result<(AdminAddress, Identity), String> {
         let (mut others, mut errors) = (Vec::new(), Vec::new());
-        for address in &self.addresses {
-            match self.identify(options, address) {
+        for address in self.ports() {
+            match self.identify(address) {
                 Ok(identity) if identity.is_list_current && identity.not_ready_reason.is_none() => {
                     return Ok((address.clone(), identity));
                 }
@@ -135,35 +169,18 @@ impl AdminPorts {
     }
 
     /// Finds the reachable admin ports of the other members in the ensemble of `first`. Ready members come first.
-    pub(crate) fn others(&self, options: &Options, first: &AdminAddress) -> Vec<AdminAddress> {
-        let identity = Identity::ask(&anonymous_options(options), first).unwrap_or_default();
-        self.others_than(options, first, identity)
-    }
-
-    /// Like [`AdminPorts::others`], but uses an earlier answer of `first`, so it works even if `first` has failed
-    /// since.
-    pub(crate) fn others_than(&self, options: &Options, first: &AdminAddress, identity: Identity) -> Vec<AdminAddress> {
-        self.identify_others(options, first, identity).into_iter().map(|(address, _)| address).collect()
-    }
-
-    /// As [`AdminPorts::others_than`], with each port's identity.
-    pub(crate) fn identify_others(
-        &self,
-        options: &Options,
-        first: &AdminAddress,
-        identity: Identity,
-    ) -> Vec<(AdminAddress, Identity)> {
-        let options = &anonymous_options(options);
+    /// With an `earlier` answer of `first`, this works even if `first` has failed since.
+    pub(crate) fn others(&self, first: &AdminAddress, earlier: Option<Identity>) -> Vec<(AdminAddress, Identity)> {
+        let identity = earlier.unwrap_or_else(|| self.identity_at(first).unwrap_or_default());
         let Identity { id, list: Some(list), admin_ports, ensemble, .. } = identity else { return Vec::new() };
         // Use the admin address that `first` reports for a member, or else the port of `first` on that member's host.
-        let named = list.members.values().filter(|member| Some(member.id) != id).map(|member| {
+        let reported = list.members.values().filter(|member| Some(member.id) != id).map(|member| {
             first.resolve_reported(
                 admin_ports.get(&member.id).cloned().unwrap_or_else(|| first.with_host(&member.addresses[0].host).at),
             )
         });
-        let addresses = Vec::from_iter(self.addresses.iter().cloned().chain(named));
-        let answers: Vec<_> =
-            at_once(&addresses, |address| Some((address.clone(), Identity::ask(options, address).ok()?)));
+        let addresses = Vec::from_iter(self.ports().iter().cloned().chain(reported));
+        let answers: Vec<_> = at_once(&addresses, |address| Some((address.clone(), self.identity_at(address).ok()?)));
         // Keep only the ports that turn out to belong to another member of the same ensemble.
         let mut found = Vec::from_iter(answers.into_iter().flatten().filter(|(_, it)| {
             it.id != id

@@ -1,4 +1,4 @@
-//! Gathers the facts for `ringkeeper status`: finds the members, and queries them all in parallel.
+//! Gathers the facts for `status` and `tune`: finds the members, and queries them all in parallel.
 //!
 //! The search starts from the addresses given in `--server` (the seeds). The member list comes from a session, which
 //! needs a quorum, or else from an admin port. If both fail, only the given addresses are queried.
@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use super::ask::{self, Srvr, in_parallel};
 use super::roll::{PORT_UNKNOWN, client_ports, forwarded_ports, has_exact_port};
-use crate::ensemble::{AdminAddress, Identity, replace_wildcard_host};
+use super::{AdminAddress, Ensemble, Identity, replace_wildcard_host};
 use crate::operate::comma_separated;
 
 #[derive(Debug, Default)]
@@ -128,13 +128,14 @@ struct Discovery<'a> {
     admins: BTreeMap<AdminAddress, Result<Identity, String>>,
 }
 
-pub(crate) fn observe(options: &Options, explicit_admins: &[AdminAddress]) -> Observed {
+pub(crate) fn observe(ensemble: &Ensemble) -> Observed {
+    let (options, explicit_admins) = (&ensemble.options, &ensemble.named[..]);
     let mut discovery = Discovery { options, explicit_admins, seeds: Vec::new(), admins: BTreeMap::new() };
     let (mut addresses, mut seen) = (options.servers.clone(), BTreeSet::new());
     addresses.retain(|it| seen.insert(it.clone()));
     let admins = addresses.iter().map(|it| discovery.admin_on(&it.host)).chain(explicit_admins.iter().cloned());
-    let guessed: Vec<_> =
-        at_once(if explicit_admins.is_empty() { &addresses } else { &[] }, |it| crate::ensemble::guess(options, it));
+    // The guess is repeated each time, because a server may have started since.
+    let guessed = if ensemble.is_guess() { ensemble.guess_ports() } else { Vec::new() };
     let admins = Vec::from_iter(BTreeSet::from_iter(admins.chain(guessed)));
     (discovery.seeds, discovery.admins) = in_parallel(
         || at_once(&addresses, |it| SeedServer::ask(options, it)),
@@ -167,13 +168,8 @@ pub(crate) fn observe(options: &Options, explicit_admins: &[AdminAddress]) -> Ob
 impl Discovery<'_> {
     /// Guesses the admin address on `host`: with the port from `--admin`, or else the default port.
     fn admin_on(&self, host: &str) -> AdminAddress {
-        let explicit_admins = self
-            .explicit_admins
-            .iter()
-            .find(|explicit_admins| explicit_admins.at.host == host)
-            .or(self.explicit_admins.first());
-        explicit_admins
-            .map_or_else(|| AdminAddress::with_default_port(host), |explicit_admins| explicit_admins.with_host(host))
+        let named = self.explicit_admins.iter().find(|it| it.at.host == host).or(self.explicit_admins.first());
+        named.map_or_else(|| AdminAddress::with_default_port(host), |it| it.with_host(host))
     }
 
     fn identities(&self) -> impl Iterator<Item = (&AdminAddress, &Identity)> {

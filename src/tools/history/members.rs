@@ -11,7 +11,7 @@
 use std::cell::OnceCell;
 use std::rc::Rc;
 
-use ringkeeper_client::{Client, Options};
+use ringkeeper_client::Client;
 use ringkeeper_history::answers::{Changes, Known, LastAccident, Op, Past, Reversals, Selection, Stretch};
 use ringkeeper_history::caveats::{Caveat, CaveatCode};
 use ringkeeper_history::moment::Moment;
@@ -24,26 +24,25 @@ use serde::de::DeserializeOwned;
 
 use super::request::{self, Answer, no_admin_port};
 use super::source::{all_pages, unchanged, unreadable};
-use crate::ensemble::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
+use crate::ensemble::{AdminAddress, Ensemble, Identity, check_same_ensemble};
 use crate::error::{CommandError, Outcome};
 use crate::failure::Kind;
 use crate::znodes::context::Shell;
 
 pub(crate) struct Members {
-    options: Options,
-    ports: AdminPorts,
+    ensemble: Ensemble,
     /// The admin port that is asked first.
     first: AdminAddress,
     /// What `first` reported at the start, including the other members' addresses. With it, they can be found even if
     /// `first` fails later.
     first_identity: Option<Identity>,
     /// The other members' admin ports. They are looked up when first needed.
-    others: OnceCell<Vec<AdminAddress>>,
+    others: OnceCell<Vec<(AdminAddress, Identity)>>,
     /// The session of a command that will write. If set, an answer is accepted only from a member that knows this
     /// session, which proves that the member is in the same ensemble and up to date.
     pub(super) writer: Option<Rc<Client>>,
     /// The ensemble's unique id and name. It is set once a member has confirmed that it knows the session of `writer`.
-    pub(super) ensemble: OnceCell<Provenance>,
+    pub(super) provenance: OnceCell<Provenance>,
 }
 
 fn text(value: Option<impl ToString>) -> Option<String> {
@@ -70,16 +69,19 @@ fn uncovered_ranges(known: &Known) -> Vec<Stretch> {
 
 impl Members {
     pub(crate) fn find(shell: &Shell) -> Outcome<Members> {
-        let ports = AdminPorts::new(&shell.options, shell.admin.as_deref()).map_err(|why| no_admin_port(&why))?;
-        let (first, first_identity) = ports.choose_and_identify(&shell.options).map_err(|why| no_admin_port(&why))?;
+        let ensemble = shell.ensemble().map_err(|why| no_admin_port(&why))?;
+        let (first, first_identity) = match (ensemble.identify_best(), &ensemble.named[..]) {
+            (Ok((first, identity)), _) => (first, Some(identity)),
+            (Err(_), [only]) => (only.clone(), None),
+            (Err(why), _) => return Err(no_admin_port(&why)),
+        };
         Ok(Members {
-            options: shell.options.clone(),
-            ports,
+            ensemble,
             first,
             first_identity,
             others: OnceCell::new(),
             writer: None,
-            ensemble: OnceCell::new(),
+            provenance: OnceCell::new(),
         })
     }
 
@@ -94,10 +96,10 @@ impl Members {
     ) -> Answer<T> {
         let unproven = |why: String| unchanged("RK8020", why);
         if let Some(client) = &self.writer {
-            Identity::ask(&self.options, admin).map_err(|why| no_admin_port(&why.to_string()))?;
-            let _ = self.ensemble.set(check_same_ensemble(client, admin).map_err(unproven)?);
+            Identity::ask(&self.ensemble.options, admin).map_err(|why| no_admin_port(&why.to_string()))?;
+            let _ = self.provenance.set(check_same_ensemble(client, admin).map_err(unproven)?);
         }
-        let mut answer: T = request::get(&self.options, admin, route, query, on_record)?;
+        let mut answer: T = request::get(&self.ensemble.options, admin, route, query, on_record)?;
         match answer.as_mut().staleness().filter(|_| self.writer.is_some()) {
             Some(why) => Err(unproven(format!("{admin}: {}", why.trim_end_matches('.'))).into()),
             None => Ok(answer),
@@ -112,13 +114,10 @@ impl Members {
         is_complete: impl Fn(&T) -> bool,
         merge: impl Fn(T, T) -> T,
     ) -> Outcome<T> {
-        let find_others = || match self.first_identity.clone() {
-            Some(identity) => self.ports.others_than(&self.options, &self.first, identity),
-            None => self.ports.others(&self.options, &self.first),
-        };
+        let find_others = || self.ensemble.others(&self.first, self.first_identity.clone());
         let (mut result, mut at) = (ask(&self.first), 0);
         while !result.as_ref().map_or_else(is_refused_everywhere, &is_complete)
-            && let Some(other) = self.others.get_or_init(find_others).get(at)
+            && let Some((other, _)) = self.others.get_or_init(find_others).get(at)
         {
             result = match (result, ask(other)) {
                 (Ok(so_far), Ok(more)) => Ok(merge(so_far, more)),
@@ -254,7 +253,7 @@ impl Members {
             unknown => Err(unreadable(format!(
                 "no accident at {} was found, but {unknown}another member (--admin) or a backup may know more; \
                  nothing was changed",
-                self.options.client_path(&asked.path)
+                self.ensemble.options.client_path(&asked.path)
             ))),
         }
     }

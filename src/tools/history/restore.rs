@@ -14,7 +14,7 @@ use ringkeeper_wire::base::ErrorCode;
 use super::apply::{self, Conflicts};
 use super::preview;
 use super::source::unchanged;
-use crate::ensemble::{AdminPorts, Identity, anonymous_options, check_same_ensemble};
+use crate::ensemble::{Ensemble, check_same_ensemble};
 use crate::error::{CommandError, Explain, Outcome};
 use crate::failure::Kind;
 use crate::operate::comma_separated;
@@ -36,18 +36,17 @@ pub(crate) struct RestoreFlags {
 ///
 /// `is_server_named` means that the user has set `--server`, instead of relying on its default.
 pub(crate) fn restore_subtree(
-    options: &Options,
-    ports: &AdminPorts,
+    ensemble: &Ensemble,
     is_server_named: bool,
     path: &str,
     mut znodes: Vec<Znode>,
     RestoreFlags { yes, dry_run, only_missing }: RestoreFlags,
 ) -> Outcome {
-    let shell = Shell::with(options.clone(), None, CommonFlags { output: None, json: false, yes, dry_run });
+    let shell = Shell::with(ensemble.options.clone(), None, CommonFlags { output: None, json: false, yes, dry_run });
     check_path(path).and_then(|()| Target::connect(&shell, path.to_owned())).and_then(|target| {
         let target = Target { only_missing, ..target };
-        let ensemble = check_ensemble(&target.client, options, ports, is_server_named)?;
-        note(&format!("Into {}:", target.name(ensemble.as_ref())));
+        let provenance = check_ensemble(&target.client, ensemble, is_server_named)?;
+        note(&format!("Into {}:", target.name(provenance.as_ref())));
         let current_state = target.read()?;
         znodes.retain(|it| within(path, &it.path).is_some() || current_state.missing_parents.contains(&it.path));
         let words = std::env::args_os().skip(1).map(|word| format!(" {}", quoted(&word.to_string_lossy())));
@@ -62,23 +61,18 @@ pub(crate) fn restore_subtree(
 
 /// Guards against restoring into the wrong ensemble. If `--admin` names a serving member, the session must be with that
 /// member's ensemble. The restore itself needs no admin port.
-fn check_ensemble(
-    client: &Client,
-    options: &Options,
-    ports: &AdminPorts,
-    is_server_named: bool,
-) -> Outcome<Option<Provenance>> {
-    let serving = ports.choose(options).and_then(|admin| {
-        match Identity::ask(&anonymous_options(options), &admin).map_err(|error| error.to_string())?.not_ready_reason {
+fn check_ensemble(client: &Client, ensemble: &Ensemble, is_server_named: bool) -> Outcome<Option<Provenance>> {
+    let serving = ensemble.choose().and_then(|admin| {
+        match ensemble.identity_at(&admin).map_err(|error| error.to_string())?.not_ready_reason {
             Some(why) => Err(format!("the member at {admin} does not serve: {why}")),
             None => Ok(admin),
         }
     });
     // The outer error means that no serving member was found, and the inner error that the ensemble check failed.
     match serving.map(|admin| check_same_ensemble(client, &admin)) {
-        Ok(Ok(ensemble)) => return Ok(Some(ensemble)),
+        Ok(Ok(provenance)) => return Ok(Some(provenance)),
         // Without `--admin`, the port may belong to an unrelated server, so a failure proves nothing.
-        _ if ports.is_guess => {}
+        _ if ensemble.is_guess() => {}
         Ok(Err(why)) => return Err(unchanged("RK8020", why)),
         Err(why) if is_server_named => note(&format!("Only --server determines the target ensemble, because {why}.")),
         Err(why) => {

@@ -125,7 +125,7 @@ fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
         },
     };
     let mut past_state = with_progress(READING, || members.past(&target.path, to, target.depth))?;
-    note(&format!("Back to {}, in {}:", point(&past_state), target.name(members.ensemble.get())));
+    note(&format!("Back to {}, in {}:", point(&past_state), target.name(members.provenance.get())));
     print_caveats(&past_state.known);
     let current_state = target.read()?;
     check_exists_in_either(&args.path, &past_state, current_state.subtree())?;

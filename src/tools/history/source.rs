@@ -7,12 +7,12 @@ use clap::Args;
 use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Changes, Known, Past};
 use ringkeeper_history::moment::Moment;
-use ringkeeper_remote::ConnectArgs;
 use ringkeeper_wire::base::WallMs;
 
 use super::members::Members;
 use super::offline;
 use crate::backup::Backup;
+use crate::ensemble::EnsembleArgs;
 use crate::error::{CommandError, Outcome};
 use crate::failure::Kind;
 use crate::operate::records::utc;
@@ -26,6 +26,7 @@ const CLOCK_SLACK_MS: i64 = 5000;
 
 /// The options that `history` and `undo` share.
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("admin", |arg| arg.help_heading("Connection")))]
 pub(super) struct Place {
     /// Print JSON, one object per line.
     #[arg(long)]
@@ -35,19 +36,15 @@ pub(super) struct Place {
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// A server's admin address [default: found from --server, usually port 8080].
-    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT", help_heading = "Connection")]
-    admin: Option<String>,
-
     #[command(flatten)]
-    connect: ConnectArgs,
+    ensemble: EnsembleArgs,
 }
 
 impl Place {
     pub(super) fn run(&self, yes: bool, dry_run: bool, command: impl FnOnce(&Shell) -> Outcome) -> Outcome {
         let flags = CommonFlags { output: None, json: self.json, yes, dry_run };
-        let options = self.connect.options().map_err(|why| Kind::Usage.because(why))?;
-        command(&Shell::with(options, self.admin.clone(), flags))
+        let options = self.ensemble.connect.options().map_err(|why| Kind::Usage.because(why))?;
+        command(&Shell::with(options, self.ensemble.admin.list.clone(), flags))
     }
 }
 

@@ -52,7 +52,7 @@ impl<'a> Undo<'a> {
             "Back to {} ({}), in {}:",
             old_values.zxid,
             utc(old_values.time),
-            target.name(members.ensemble.get())
+            target.name(members.provenance.get())
         ));
         print_caveats(&old_values.known);
         let depth =

@@ -4,7 +4,7 @@ use clap::Args;
 use ringkeeper_remote::codes::Code;
 use ringkeeper_sys::outln;
 
-use crate::ensemble::requests::AdminPort;
+use crate::ensemble::requests::ServerArgs;
 use crate::error::{Explain, Outcome};
 
 #[derive(Clone, Debug, Args)]
@@ -14,7 +14,7 @@ pub struct HandoverArgs {
     to: Option<u64>,
 
     #[command(flatten)]
-    server: AdminPort,
+    server: ServerArgs,
 }
 
 /// Runs `ringkeeper handover`. The answer has the field `ms` only if leadership has moved.
@@ -37,8 +37,8 @@ fn ask(args: &HandoverArgs) -> Result<serde_json::Value, String> {
     let mut last = Err(String::new());
     // With `--to`, the leader must be found, so the other members are asked after the named ones. Without `--to`, the
     // user only wants the named servers not to lead, so no other member is asked.
-    let others = args.to.into_iter().flat_map(|_| args.server.ask_others("POST", &target).into_iter().flatten());
-    for answer in args.server.ask_each("POST", &target)?.chain(others) {
+    let ensemble = args.server.ensemble.open()?;
+    for answer in ensemble.ask_in_turn::<serde_json::Value>(("POST", &target), args.to.is_some())? {
         // Go on to the next server only if this one is not the leader. Once the leader has answered, a further request
         // could reach the new leader, and move leadership a second time.
         let is_from_follower = match &answer {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::server_list;
 use crate::ensemble::missing_writes;
-use crate::ensemble::requests::AdminPort;
+use crate::ensemble::requests::ServerArgs;
 use crate::error::{Explain, Outcome};
 
 #[derive(Clone, Debug, Args)]
@@ -15,7 +15,7 @@ pub struct RejoinArgs {
     id: u64,
 
     #[command(flatten)]
-    server: AdminPort,
+    server: ServerArgs,
 }
 
 pub fn rejoin(args: &RejoinArgs) -> Outcome {
@@ -34,10 +34,9 @@ pub fn rejoin(args: &RejoinArgs) -> Outcome {
 
 /// Asks the named admin ports, and then those of the other members, until the right member answers.
 fn ask(args: &RejoinArgs) -> Result<Value, String> {
-    let target = format!("/rejoin?server={}", args.id);
-    let others = std::iter::once(()).flat_map(|()| args.server.ask_others("POST", &target).into_iter().flatten());
+    let (ensemble, target) = (args.server.ensemble.open()?, format!("/rejoin?server={}", args.id));
     let (mut answered, mut problems) = (Vec::new(), Vec::new());
-    for answer in args.server.ask_each("POST", &target)?.chain(others) {
+    for answer in ensemble.ask_in_turn::<Value>(("POST", &target), true)? {
         match answer {
             Ok(answer) if answer["server"] == args.id => return Ok(answer),
             Ok(answer) => answered.extend(answer["server"].as_i64()),

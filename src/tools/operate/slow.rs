@@ -6,7 +6,7 @@ use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::WallMs;
 
 use super::records::utc;
-use crate::ensemble::requests::AdminPort;
+use crate::ensemble::requests::ServerArgs;
 use crate::error::{Explain, Outcome};
 
 #[derive(Clone, Debug, Args)]
@@ -20,7 +20,7 @@ pub struct SlowArgs {
     json: bool,
 
     #[command(flatten)]
-    server: AdminPort,
+    server: ServerArgs,
 }
 
 /// Prints the slow requests, oldest first.
@@ -39,10 +39,9 @@ pub fn slow(args: &SlowArgs) -> Outcome {
 
 fn fetch(args: &SlowArgs) -> Result<Vec<SlowRequest>, String> {
     let mut all: Vec<SlowRequest> = Vec::new();
-    for answer in args.server.ask_each("GET", "/slow")? {
+    for answer in args.server.ensemble.open()?.ask_in_turn(("GET", "/slow"), false)? {
         let is_first = all.is_empty();
-        let requests = serde_json::from_value(answer.map_err(|it| it.error)?);
-        all.append(&mut requests.map_err(|error| format!("the answer is not a list of slow requests: {error}"))?);
+        all.append(&mut answer.map_err(|it| it.error)?);
         if !is_first {
             all.sort_by_key(|request| std::cmp::Reverse(request.time));
         }

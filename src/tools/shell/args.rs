@@ -1,7 +1,7 @@
 //! The commands of `ringkeeper shell`, and their common options. Each command's own options are in its module.
 
 use clap::{Args, Subcommand};
-use ringkeeper_remote::ConnectArgs;
+use ringkeeper_remote::{AdminArg, ConnectArgs};
 
 use super::past::When;
 use super::{acl, browse, copy, grep, lock, quota, remove, show, top, watch, write};
@@ -9,6 +9,10 @@ use crate::znodes::context::CommonFlags;
 use crate::znodes::given::GivenConnection;
 
 #[derive(Debug, Args)]
+#[command(mut_arg("admin", |arg| arg.global(true).help_heading("Connection").help(
+    "A ringkeeper server's admin address, for --at, who, owner, watchers and top [default: found from --server, usually \
+     port 8080]"
+)))]
 pub struct ShellArgs {
     #[command(subcommand)]
     pub(super) command: Option<Invocation>,
@@ -16,10 +20,8 @@ pub struct ShellArgs {
     pub(super) given: GivenConnection,
     #[command(flatten)]
     pub(super) flags: CommonFlags,
-    /// A ringkeeper server's admin address, for --at, who, owner, watchers and top [default: found from --server,
-    /// usually port 8080]
-    #[arg(long, global = true, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT", help_heading = "Connection")]
-    pub(super) admin: Option<String>,
+    #[command(flatten)]
+    pub(super) admin: AdminArg,
     /// Reject every write, and accept a read-only server that has no quorum
     #[arg(long, global = true, help_heading = "Connection")]
     pub(super) read_only: bool,

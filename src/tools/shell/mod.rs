@@ -83,7 +83,7 @@ fn open(args: &ShellArgs) -> Outcome<Shell> {
     }
     let options = args.connect.options().map_err(|why| Kind::Usage.because(why))?;
     let options = Options { accepts_read_only: args.read_only, ..options };
-    Ok(Shell { given: args.given.clone(), ..Shell::with(options, args.admin.clone(), args.flags) })
+    Ok(Shell { given: args.given.clone(), ..Shell::with(options, args.admin.list.clone(), args.flags) })
 }
 
 /// Does the work of Apache's script, if the binary was called by the name of one.

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::ensemble::{AdminAddress, AdminPorts, Identity, anonymous_options};
+use crate::ensemble::{AdminAddress, Ensemble, anonymous_options};
 use crate::error::Outcome;
 use crate::failure::Kind;
 use crate::output::note;
@@ -104,16 +104,14 @@ impl ServerInfo {
         // Prefer the addresses in `--server`, unless the ensemble's member list has more.
         let members =
             if listed.len() > options.servers.len() { Vec::from_iter(listed) } else { options.servers.clone() };
-        let console = shell
-            .admin
-            .as_deref()
-            .map(|list| {
-                (
-                    shell.options.clone(),
-                    choose(&shell.options, Some(list)).unwrap_or_else(|| list.split(',').take(1).collect()),
-                )
-            })
-            .or_else(|| guess_console(&options, &server));
+        let console = match &shell.admin {
+            Some(list) => {
+                let chosen = shell.ensemble().and_then(|it| it.choose());
+                let admin = chosen.map_or_else(|_| list.split(',').take(1).collect(), |it| it.to_string());
+                Some((shell.options.clone(), admin))
+            }
+            None => guess_console(&options, &server),
+        };
         ServerInfo { members, options, console, admin_list: shell.admin.clone() }
     }
 
@@ -151,20 +149,20 @@ impl ServerInfo {
     pub(super) fn monitor(&self) -> Option<Partial<(String, String)>> {
         let (options, admin) = self.console.as_ref()?;
         let (first, anonymous) = (AdminAddress::parse(admin).ok()?, anonymous_options(options));
-        let others = AdminPorts::new(options, self.admin_list.as_deref()).ok()?.others(options, &first);
+        let ensemble = Ensemble::new(options.clone(), self.admin_list.as_deref()).ok()?;
         let ask = |options, admin: &AdminAddress| {
             let figures = http::request_logged_in(options, &admin.to_string(), "GET", "/commands/monitor").ok()?;
             let lines = figures.as_object()?.iter().map(|(name, value)| format!("zk_{name}\t{value}\n"));
             Some((admin.to_string(), lines.collect()))
         };
         let mut items = vec![ask(options, &first)?];
-        let identity = Identity::ask(&anonymous, &first).ok();
-        let mut missing = BTreeSet::from_iter(identity.iter().flat_map(|it| &it.list).flat_map(|it| it.members.keys()));
-        missing.retain(|id| Some(**id) != identity.as_ref().and_then(|it| it.id));
-        let answers: Vec<_> =
-            at_once(&others, |it| Some((Identity::ask(&anonymous, it).ok()?.id?, ask(&anonymous, it)?)));
+        let identity = ensemble.identity_at(&first).unwrap_or_default();
+        let mut missing = Vec::from_iter(identity.list.iter().flat_map(|it| it.members.keys().copied()));
+        missing.retain(|id| Some(*id) != identity.id);
+        let others = ensemble.others(&first, Some(identity));
+        let answers: Vec<_> = at_once(&others, |(admin, it)| Some((it.id?, ask(&anonymous, admin)?)));
         for (id, figures) in answers.into_iter().flatten() {
-            missing.remove(&id);
+            missing.retain(|it| *it != id);
             items.push(figures);
         }
         let warnings =
@@ -246,13 +244,10 @@ impl ServerInfo {
 
 const OR_ADMIN: &str = "or name the admin port of a ringkeeper server with --admin";
 
-fn choose(options: &Options, list: Option<&str>) -> Option<String> {
-    Some(AdminPorts::new(options, list).ok()?.choose(options).ok()?.to_string())
-}
-
 /// Without `--admin`: guesses the admin port of `server`, and returns it if its API works.
 fn guess_console(options: &Options, server: &PeerAddress) -> Option<(Options, String)> {
-    let admin = choose(&Options { connect_timeout: Duration::from_millis(500), ..options.at(server) }, None)?;
+    let quick = Options { connect_timeout: Duration::from_millis(500), ..options.at(server) };
+    let admin = Ensemble::new(quick, None).and_then(|it| it.choose()).ok()?.to_string();
     // A query that matches no session.
     http::request_logged_in(options, &admin, "GET", "/api/clients?session=0x0").ok()?;
     Some((options.clone(), admin))

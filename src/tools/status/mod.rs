@@ -17,13 +17,11 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use ringkeeper_client::Options;
-use ringkeeper_remote::ConnectArgs;
 use ringkeeper_sys::{errln, output};
 
 use self::verdict::{Condition, Verdict};
-use crate::ensemble::AdminAddress;
 use crate::ensemble::observe::{Observed, observe};
+use crate::ensemble::{Ensemble, EnsembleArgs};
 use crate::error::{CommandError, Outcome};
 use crate::operate::with_progress;
 
@@ -45,22 +43,18 @@ pub struct StatusArgs {
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
 
-    /// The admin address of any member [default: found from --server, usually port 8080].
-    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
-    admin: Option<String>,
-
     #[command(flatten)]
-    connect: ConnectArgs,
+    ensemble: EnsembleArgs,
 }
 
 /// An ensemble that is not in good condition gives a silent error, with the condition's exit code.
 pub fn run(args: &StatusArgs) -> Outcome {
     let usage = |why: String| CommandError::new("RK6040", why).with_exit_code(2);
     let unwritten = |why: String| CommandError::new("RK6041", why);
-    let options = Options { chroot: String::new(), ..args.connect.options().map_err(usage)? };
-    let admin = args.admin.as_deref().map_or(Ok(Vec::new()), AdminAddress::parse_list).map_err(usage)?;
+    let mut ensemble = args.ensemble.open().map_err(usage)?;
+    ensemble.options.chroot.clear();
     args.bundle.as_deref().map(bundle::check_target).transpose().map_err(unwritten)?;
-    let (observed, verdict) = with_progress("asking the members", || until_good(&options, &admin, args.wait));
+    let (observed, verdict) = with_progress("asking the members", || until_good(&ensemble, args.wait));
     let has_colour = output::is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
     let text = match args.json {
         true => format!("{}\n", screen::json(&observed, &verdict)),
@@ -69,7 +63,8 @@ pub fn run(args: &StatusArgs) -> Outcome {
     output::ignore_closed_pipe(output::Stream.write_all(text.as_bytes()))
         .map_err(|error| unwritten(format!("standard output: {error}")))?;
     if let Some(file) = &args.bundle {
-        let message = with_progress("collecting the bundle", || bundle::write(file, &options, &observed, &verdict));
+        let message =
+            with_progress("collecting the bundle", || bundle::write(file, &ensemble.options, &observed, &verdict));
         errln!("{}", message.map_err(unwritten)?);
     }
     match verdict.condition.exit_code() {
@@ -78,10 +73,10 @@ pub fn run(args: &StatusArgs) -> Outcome {
     }
 }
 
-fn until_good(options: &Options, admin: &[AdminAddress], seconds: u64) -> (Observed, Verdict) {
+fn until_good(ensemble: &Ensemble, seconds: u64) -> (Observed, Verdict) {
     let began = Instant::now();
     loop {
-        let observed = observe(options, admin);
+        let observed = observe(ensemble);
         let verdict = verdict::evaluate(&observed);
         if verdict.condition == Condition::Good || began.elapsed().as_secs() >= seconds {
             return (observed, verdict);

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use ringkeeper_client::at_once;
 use ringkeeper_client::{Error, Options};
-use ringkeeper_remote::ConnectArgs;
 use ringkeeper_remote::http::{self, Sender, Transfer};
 use ringkeeper_sys::layout::OURS;
 use ringkeeper_wire::base::PeerAddress;
@@ -14,7 +13,7 @@ use ringkeeper_wire::base::PeerAddress;
 use crate::ensemble::ask::{self, with_hard_timeout};
 use crate::ensemble::observe::{Admin, Server, observe};
 use crate::ensemble::roll::{APACHE, release};
-use crate::ensemble::{AdminAddress, AdminPorts, Identity};
+use crate::ensemble::{AdminAddress, EnsembleArgs, Identity};
 use crate::operate::with_progress;
 use crate::text::sanitize;
 
@@ -23,35 +22,31 @@ const SCRAPE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct SampleArgs {
-    /// The admin address of any member, or several separated by commas [default: found from --server, usually port
-    /// 8080].
-    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
-    admin: Option<String>,
-
     /// Whether --server comes from a flag, a variable or a profile. The parser of profiles sets it.
     #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
     server_is_named: bool,
 
     #[command(flatten)]
-    connect: ConnectArgs,
+    ensemble: EnsembleArgs,
 }
 
 impl SampleArgs {
     /// The options for a session on the one member that is named, with its admin port and what it says there.
     pub(crate) fn one_member(&self) -> Result<(Options, AdminAddress, Identity), String> {
-        let options = self.connect.options()?;
-        let ports = AdminPorts::new(&options, self.admin.as_deref())?;
-        let [admin] = &ports.addresses[..] else {
+        let ensemble = self.ensemble.open()?;
+        let (options, [admin]) = (&ensemble.options, ensemble.ports()) else {
             return Err("a search is for one member; name its admin port with --admin HOST:PORT".to_owned());
         };
-        let identity = ports.identify(&options, admin).map_err(|why| format!("{why}. {}", crate::OPEN_ADMIN_PORT))?;
+        let identity = ensemble.identify(admin).map_err(|why| format!("{why}. {}", crate::OPEN_ADMIN_PORT))?;
         let port = identity.client_port.ok_or_else(|| {
             format!("{admin} names no client port of this kind; for a TLS port, give --trust-store, and otherwise leave it out")
         })?;
         // A named server may be known to its certificate by another name than its admin port is.
         let named = options.servers.iter().filter(|it| self.server_is_named && it.port == port);
         let server = match Vec::from_iter(named)[..] {
-            [only] if ports.is_guess || http::is_on_this_host(only) && http::is_on_this_host(&admin.at) => only.clone(),
+            [only] if ensemble.is_guess() || http::is_on_this_host(only) && http::is_on_this_host(&admin.at) => {
+                only.clone()
+            }
             _ => PeerAddress { port, ..admin.at.clone() },
         };
         Ok((options.at(&server), admin.clone(), identity))
@@ -82,13 +77,13 @@ pub(crate) fn printable(text: &str) -> String {
 
 /// Fails if the options are wrong, or if no server answers.
 pub(crate) fn sample(args: &SampleArgs, duration: Duration) -> Result<Vec<Sampled>, String> {
-    let mut options = Options { chroot: String::new(), ..args.connect.options()? };
-    let admins = args.admin.as_deref().map_or(Ok(Vec::new()), AdminAddress::parse_list)?;
-    if !args.server_is_named && !admins.is_empty() {
+    let mut ensemble = args.ensemble.open()?;
+    ensemble.options.chroot.clear();
+    if !args.server_is_named && !ensemble.is_guess() {
         // The default of --server may belong to another ensemble, so get the addresses from the admin ports.
-        options.servers = client_addresses(&options, &admins)?;
+        ensemble.options.servers = client_addresses(&ensemble.options, &ensemble.named)?;
     }
-    let observed = with_progress("asking the members", || observe(&options, &admins));
+    let (options, observed) = (&ensemble.options, with_progress("asking the members", || observe(&ensemble)));
     let servers = &observed.servers;
     if let Some(errors) = servers.iter().map(why_silent).collect::<Option<Vec<_>>>() {
         return Err(format!("no server answers: {}", printable(&errors.join("; "))));
@@ -96,11 +91,11 @@ pub(crate) fn sample(args: &SampleArgs, duration: Duration) -> Result<Vec<Sample
     let scrape_twice = |server: &Server| {
         let unknown = |why| format!("{why}. If it has another admin port, add that to --admin.");
         let admin = &server.admin.as_ref().map_err(unknown)?.address;
-        let (before, began) = (scrape(&options, admin)?, Instant::now());
+        let (before, began) = (scrape(options, admin)?, Instant::now());
         std::thread::sleep(duration);
-        Ok(([before, scrape(&options, admin)?], began.elapsed()))
+        Ok(([before, scrape(options, admin)?], began.elapsed()))
     };
-    let directories: Vec<_> = at_once(servers, |it| directories(&options, it.admin.as_ref().ok()?));
+    let directories: Vec<_> = at_once(servers, |it| directories(options, it.admin.as_ref().ok()?));
     let scrapes: Vec<_> = with_progress("measuring", || at_once(servers, scrape_twice));
     let sampled = |((server, directories), scrapes): ((&Server, _), _)| Sampled {
         name: server.name(),

@@ -11,6 +11,7 @@ use ringkeeper_history::undo::quoted;
 
 use super::given::GivenConnection;
 use super::paths;
+use crate::ensemble::Ensemble;
 use crate::error::{Form, Outcome};
 use crate::failure::Kind;
 use crate::output::{Cell, Format, Output, ask, note};
@@ -92,6 +93,10 @@ impl Shell {
             Some(client) => Ok(client.clone()),
             None => Ok(session.insert(Rc::new(Client::connect_in_order(&self.options)?)).clone()),
         }
+    }
+
+    pub(crate) fn ensemble(&self) -> Result<Ensemble, String> {
+        Ensemble::new(self.options.clone(), self.admin.as_deref())
     }
 
     pub(crate) fn path(&self, typed: &str) -> Outcome<String> {

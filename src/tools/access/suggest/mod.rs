@@ -25,7 +25,9 @@ use ringkeeper_remote::codes::{Code, Coded};
 use ringkeeper_remote::evidence::Evidence;
 
 use self::warning::{Risk, Warning};
-use super::{Answers, Members, fail, member_name, unwritten};
+use super::{ask_members, fail, member_name, unwritten};
+use crate::ensemble::EnsembleArgs;
+use crate::ensemble::requests::Answers;
 use crate::error::Outcome;
 use crate::output::{Format, Output, note};
 use crate::text::{plural, sanitize};
@@ -35,11 +37,11 @@ use crate::text::{plural, sanitize};
     Exit codes: 0 all members are included, 1 a member is missing or nothing can be suggested, 2 wrong usage.")]
 pub(super) struct SuggestArgs {
     #[command(flatten)]
-    members: Members,
+    ensemble: EnsembleArgs,
 }
 
 pub(super) fn suggest(args: &SuggestArgs) -> Outcome {
-    let answers = args.members.ask("/access/evidence").map_err(|why| fail(2, &why))?;
+    let answers = ask_members(&args.ensemble, "/access/evidence")?;
     let (evidence, missing) = combine(answers).map_err(|why| fail(1, &sanitize(&why, "")))?;
     let mut suggestion = grants::suggest(&evidence);
     let of_missing = missing.iter().map(|it| format!("{} Its clients may not be allowed.", sanitize(it, "")));
