@@ -8,6 +8,7 @@ use ringkeeper_auth::tls;
 use ringkeeper_client::Options;
 use ringkeeper_client::at_once;
 use ringkeeper_http::admin_ports;
+use ringkeeper_remote::answers::MemberReport;
 use ringkeeper_remote::codes::Coded;
 use ringkeeper_remote::http;
 use ringkeeper_remote::http::Sender;
@@ -114,21 +115,22 @@ fn ask<T: DeserializeOwned>(
     options: &Options,
     credentials: Option<&str>,
 ) -> Result<T, Coded<String>> {
-    let get = |sender, target, id_field: &str| {
+    let get = |sender, target| {
         let response = http::request_as(sender, options, &at.to_string(), "GET", target);
-        let response = response.map_err(|it| it.map(|error| error.to_string()))?;
-        match response[id_field].as_str() == Some(&id.to_string()) {
-            true => Ok(response),
-            false => Err(Coded::from(format!(
-                "{at} is the admin port of another server: name the right one in ringkeeper.consoleMembers"
-            ))),
+        response.map_err(|it| it.map(|error| error.to_string()))
+    };
+    let check_id = |reported: Option<&str>| match reported == Some(&id.to_string()) {
+        true => Ok(()),
+        false => {
+            Err(format!("{at} is the admin port of another server: name the right one in ringkeeper.consoleMembers"))
         }
     };
     // The port may be a guess, so it gets a login only if it is that member's.
     if credentials.is_some() {
-        get(Sender::Anonymous, "/member", "id")?;
+        check_id(MemberReport::of(get(Sender::Anonymous, "/member")?).id.as_deref())?;
     }
-    let mut response = get(credentials.map_or(Sender::Anonymous, Sender::OnBehalfOf), target, "member")?;
+    let mut response = get(credentials.map_or(Sender::Anonymous, Sender::OnBehalfOf), target)?;
+    check_id(response["member"].as_str())?;
     serde_json::from_value(response["answer"].take())
         .map_err(|error| format!("cannot parse the answer of {at}: {error}").into())
 }

@@ -6,6 +6,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::request::Parts;
 use ringkeeper_machines::replica::EndAt;
+use ringkeeper_remote::answers::{BackupSource, Limits, Listed};
 use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::SurveyKind;
 use serde_json::{Value, json};
@@ -13,9 +14,9 @@ use serde_json::{Value, json};
 use super::access::{ALL_ACTIONS, Recording};
 use super::{Control, Failure, backup, commands};
 use crate::admin_ports;
-use crate::end_session::wait_as_json;
+use crate::end_session::end_wait;
 
-pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Result<Json<Value>, Failure> {
+pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Result<Json<BackupSource>, Failure> {
     control.require_operator(&request, &[Action::Read], Recording::On).await?;
     let (config, report) = (&control.config, control.machines.survey(SurveyKind::Host).await?);
     let facts = control.machines.replica(|replica, now, _| {
@@ -32,26 +33,24 @@ pub(crate) async fn show(State(control): State<Control>, request: Parts) -> Resu
             replica.holder_wait(None, EndAt::Expiry),
         )
     });
-    let (is_serving, zxid, znodes, identity, time, limits, end_wait) = facts.await?;
+    let (is_serving, zxid, znodes, identity, time, limits, wait) = facts.await?;
     let member = report.replica.member.as_ref();
     let ports = admin_ports(config, &report.replica).into_iter();
-    let members = ports.map(|(id, admin)| json!({ "id": id.0, "admin": admin.to_string() }));
-    let client_ports = report.replica.host.client_ports().into_iter().flatten();
-    Ok(Json(json!({
-        "id": member.map(|it| it.me.0),
-        "ensemble": identity.map(|id| id.to_string()),
-        "name": config.console.name,
-        "limits": { "tree_bytes": limits.tree_bytes, "indexes": limits.indexes, "disk_bytes": limits.disk_bytes },
-        "role": is_serving.then_some(report.replica.server_state),
-        "zxid": zxid.0,
-        "znodes": znodes,
-        "sessions": report.replica.session_count,
-        "end_wait": wait_as_json(end_wait),
-        "time": time.0,
-        "client_ports": client_ports.collect::<Vec<_>>(),
-        "commands": config.http.command_url,
-        "members": members.collect::<Vec<_>>(),
-    })))
+    Ok(Json(BackupSource {
+        id: member.map(|it| it.me.0),
+        ensemble: identity.map(|id| id.to_string()),
+        name: config.console.name.clone(),
+        limits: Some(Limits { tree_bytes: limits.tree_bytes, indexes: limits.indexes, disk_bytes: limits.disk_bytes }),
+        role: is_serving.then(|| report.replica.server_state.to_owned()),
+        zxid: zxid.0,
+        znodes,
+        sessions: Some(report.replica.session_count),
+        end_wait: end_wait(wait),
+        time: time.0,
+        client_ports: report.replica.host.client_ports().into_iter().flatten().collect(),
+        commands: config.http.command_url.clone(),
+        members: ports.map(|(id, admin)| Listed { id: id.0, admin: admin.to_string() }).collect(),
+    }))
 }
 
 #[derive(serde::Deserialize)]

@@ -9,12 +9,13 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use ringkeeper_history::json::parse_hex;
 use ringkeeper_machines::replica::{EndAt, Ending, HolderWait};
+use ringkeeper_remote::answers::{EndWait, EndedSession};
 use ringkeeper_state::mail::{Audited, AuditedWrite, Body};
 use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_wire::base::{AuthIds, ErrorCode, Id, SessionId};
 use ringkeeper_wire::codec::opcode::OpCode;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::sleep;
 
 use crate::{Answer, bad_request, forbidden};
@@ -38,8 +39,8 @@ pub struct Target {
 }
 
 /// For the commands, which say what they wait for.
-pub(crate) fn wait_as_json(HolderWait { holders, ephemerals, timeout_ms, ms_max }: HolderWait) -> Value {
-    json!({ "holders": holders, "ephemerals": ephemerals, "timeout_ms": timeout_ms, "ms_max": ms_max })
+pub(crate) fn end_wait(HolderWait { holders, ephemerals, timeout_ms, ms_max }: HolderWait) -> EndWait {
+    EndWait { holders, ephemerals, timeout_ms, ms_max }
 }
 
 pub(crate) async fn from_cli(State(control): State<Control>, Query(target): Query<Target>, request: Parts) -> Answer {
@@ -114,7 +115,7 @@ async fn close_session(control: &Control, session: SessionId, target: &Target, i
     if ending != Ending::Local {
         await_end(control, session, ids, end_at).await?;
     }
-    Ok(Json(json!({ "session": session.to_string(), "ephemerals": ephemerals, "is_local": ending == Ending::Local })))
+    Ok(Json(json!(EndedSession { session: session.to_string(), ephemerals, is_local: ending == Ending::Local })))
 }
 
 fn check_super_user(control: &Control, ids: &[Id]) -> Result<(), Failure> {

@@ -6,9 +6,9 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use ringkeeper_remote::answers::Handover;
 use ringkeeper_remote::codes::Code;
 use ringkeeper_wire::base::ServerId;
-use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::access::Recording;
@@ -27,7 +27,7 @@ pub(crate) async fn run(
     State(control): State<Control>,
     Query(query): Query<HandoverQuery>,
     request: Parts,
-) -> Result<Json<Value>, Failure> {
+) -> Result<Json<Handover>, Failure> {
     control.require_operator(&request, &[], Recording::On).await?;
     let conflict = |why: String| Failure::new(StatusCode::CONFLICT, why);
     // The current leader, and whether that is this server.
@@ -40,7 +40,7 @@ pub(crate) async fn run(
         (None, _) => return Err(conflict("this server has no leader".to_owned()).with_code(Code::NoLeader)),
         // Nothing to do: the wanted member already leads, or none was named and this server does not lead.
         (Some(leader), leads) if wanted.map_or(!leads, |wanted| wanted == leader) => {
-            return Ok(Json(json!({ "leader": leader.0, "moved": false, "server": ensemble.my_id })));
+            return Ok(Json(Handover { leader: leader.0, moved: false, server: Some(ensemble.my_id), ms: None }));
         }
         (Some(leader), false) => {
             return Err(conflict(format!("server {leader} leads: ask that one")).with_code(Code::NotLeader));
@@ -52,7 +52,8 @@ pub(crate) async fn run(
     while started_at.elapsed() < HANDOVER_TIMEOUT {
         sleep(POLL_INTERVAL).await;
         if leadership().await?.0 == Some(successor) {
-            return Ok(Json(json!({ "leader": successor.0, "moved": true, "ms": started_at.elapsed().as_millis() })));
+            let ms = Some(started_at.elapsed().as_millis() as u64);
+            return Ok(Json(Handover { leader: successor.0, moved: true, server: None, ms }));
         }
     }
     Err(conflict(format!("server {successor} has not taken over; its log says why")))

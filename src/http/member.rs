@@ -4,13 +4,14 @@ use axum::Json;
 use axum::extract::{Query, State};
 use ringkeeper_history::json::parse_hex;
 use ringkeeper_machines::replica::EndAt;
+use ringkeeper_remote::answers::MemberReport;
 use ringkeeper_state::mail::SurveyKind;
-use ringkeeper_wire::base::SessionId;
+use ringkeeper_wire::base::{ServerId, SessionId};
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::Map;
 
 use super::{Control, Failure, readiness};
-use crate::end_session::wait_as_json;
+use crate::end_session::end_wait;
 
 /// The settings that `ringkeeper tune` must know beside those for CPUs, so that it does not advise them again. None is
 /// secret or reloadable.
@@ -33,11 +34,11 @@ async fn has_session(control: &Control, session: Option<&str>) -> Result<Option<
 pub(crate) async fn show(
     State(control): State<Control>,
     Query(query): Query<MemberQuery>,
-) -> Result<Json<Value>, Failure> {
+) -> Result<Json<MemberReport>, Failure> {
     let has_session = has_session(&control, query.session.as_deref()).await?;
-    let mut end_wait = None;
+    let mut wait = None;
     if let Some(session) = query.session.as_deref().and_then(parse_hex).map(SessionId) {
-        end_wait = Some(control.machines.replica(move |it, _, _| it.holder_wait(Some(session), EndAt::Expiry)).await?);
+        wait = Some(control.machines.replica(move |it, _, _| it.holder_wait(Some(session), EndAt::Expiry)).await?);
     }
     let report = control.machines.survey(SurveyKind::Totals).await?;
     let (replica, member) = (&report.replica, report.replica.member.as_ref());
@@ -46,39 +47,38 @@ pub(crate) async fn show(
     let (is_ready, reason) = readiness(replica);
     let facts =
         control.machines.replica(|replica, now, _| (replica.ensemble_id(), replica.recovery_points().gauges(now.wall)));
-    // `ages` holds the age in seconds of the last backups, and of the oldest state in the history.
     let (ensemble, ages) = facts.await?;
     let mechanism = control.config.auth.login.as_ref().map(|login| &login.mechanism);
     let threads = control.machines.threads();
     let for_cpus = threads.as_ref().map(|threads| threads.settings()).unwrap_or_default();
     let tuning = control.config.effective.iter().filter(|it| TUNING_KEYS.contains(&it.key.as_str())).chain(&for_cpus);
-    Ok(Json(json!({
-        "ensemble": ensemble.map(|id| id.to_string()),
-        "name": control.config.console.name,
-        "ages": Map::from_iter(ages.map(|(name, seconds)| (name.to_owned(), seconds.into()))),
-        "id": member.map(|it| it.me.to_string()),
-        "list": member.map(|it| &*it.view),
-        "client_port": port("clientPort"),
-        "secure_client_port": port("secureClientPort"),
-        "admin_ports": admin_ports.collect::<Map<_, _>>(),
-        "version": replica.host.version,
-        "jute_maxbuffer": control.config.client.jute_max_buffer_bytes,
-        "zxid": replica.last_zxid.to_string(),
-        "end_wait": end_wait.map(wait_as_json),
-        "ready": is_ready,
-        "reason": reason,
-        "no_quorum_reason": member.map(|it| &it.no_quorum_reason),
-        "voters_without_data": member.map(|it| Vec::from_iter(it.voters_without_data.iter().map(ToString::to_string))),
-        // The members whose data belongs to another ensemble.
-        "foreign_members": member.map(|it| Vec::from_iter(it.foreign_members.iter().map(ToString::to_string))),
-        "missing_writes": super::rejoin::to_json(member.and_then(|it| it.missing_writes)),
-        "certificate_problems": replica.host.certificate_problems,
-        "login_problems": Vec::from_iter(ringkeeper_machines::admin::logins::problems(&replica.host)),
-        "login": mechanism.map(|it| if it.keytab().is_some() { "kerberos" } else { "sasl" }),
-        "principal": mechanism.and_then(|it| it.keytab()?.principal.as_ref()),
-        "key_file": (*control.admin_key).as_ref().and_then(|key| key.file.to_str()),
-        "has_session": has_session,
-        "placement": threads.map(|threads| threads.configured().summary()),
-        "tuning": Map::from_iter(tuning.map(|it| (it.key.clone(), it.served_value().into()))),
-    })))
+    let ids = |ids: &[ServerId]| Vec::from_iter(ids.iter().map(ToString::to_string));
+    Ok(Json(MemberReport {
+        ensemble: ensemble.map(|id| id.to_string()),
+        name: control.config.console.name.clone(),
+        ages: Map::from_iter(ages.map(|(name, seconds)| (name.to_owned(), seconds.into()))),
+        id: member.map(|it| it.me.to_string()),
+        list: member.map(|it| it.view.clone()),
+        client_port: port("clientPort"),
+        secure_client_port: port("secureClientPort"),
+        admin_ports: admin_ports.collect(),
+        version: Some(replica.host.version.clone()),
+        jute_maxbuffer: Some(control.config.client.jute_max_buffer_bytes.into()),
+        zxid: Some(replica.last_zxid.to_string()),
+        end_wait: wait.map(end_wait),
+        ready: Some(is_ready),
+        reason: Some(reason.to_owned()),
+        no_quorum_reason: member.and_then(|it| it.no_quorum_reason.clone()),
+        voters_without_data: member.map(|it| ids(&it.voters_without_data)),
+        foreign_members: member.map(|it| ids(&it.foreign_members)),
+        missing_writes: member.and_then(|it| it.missing_writes).map(super::rejoin::range),
+        certificate_problems: replica.host.certificate_problems.clone(),
+        login_problems: ringkeeper_machines::admin::logins::problems(&replica.host).collect(),
+        login: mechanism.map(|it| if it.keytab().is_some() { "kerberos" } else { "sasl" }.to_owned()),
+        principal: mechanism.and_then(|it| it.keytab()?.principal.clone()),
+        key_file: (*control.admin_key).as_ref().and_then(|key| key.file.to_str()).map(str::to_owned),
+        has_session,
+        placement: threads.map(|threads| threads.configured().summary()),
+        tuning: tuning.map(|it| (it.key.clone(), it.served_value().into())).collect(),
+    }))
 }

@@ -10,7 +10,7 @@ use ringkeeper_config::live_placement::Candidate;
 use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::{CpuSet, EffectiveSetting};
 use ringkeeper_machines::admin::CpuLimits;
-use ringkeeper_remote::placement::{self, Placements, TRIAL_MS_MAX};
+use ringkeeper_remote::placement::{self, Placements, TRIAL_MS_MAX, Trial};
 use serde_json::json;
 
 use super::access::{ALL_ACTIONS, Recording};
@@ -80,5 +80,5 @@ pub(crate) async fn trial(State(control): State<Control>, Query(query): Query<Tr
     let present = threads.configured().summary();
     let moved = aside(move || threads.try_placement(search, candidate.as_ref(), Duration::from_millis(ms))).await;
     moved.map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
-    Ok(Json(json!({ "present": present })))
+    Ok(Json(json!(Trial { present })))
 }

@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use ringkeeper_remote::answers::{Rejoin, ZxidRange};
 use ringkeeper_state::mail::MissingWrites;
-use serde_json::{Value, json};
 
 use super::access::Recording;
 use super::{Control, Failure};
@@ -15,8 +15,8 @@ pub(crate) struct RejoinQuery {
     server: i64,
 }
 
-pub(crate) fn to_json(missing: Option<MissingWrites>) -> Value {
-    missing.map(|it| json!({ "after": it.after.to_string(), "through": it.through.to_string() })).into()
+pub(crate) fn range(missing: MissingWrites) -> ZxidRange {
+    ZxidRange { after: missing.after.to_string(), through: missing.through.to_string() }
 }
 
 /// Another member than `server` changes nothing, and answers with its own id.
@@ -24,7 +24,7 @@ pub(crate) async fn run(
     State(control): State<Control>,
     Query(query): Query<RejoinQuery>,
     request: Parts,
-) -> Result<Json<Value>, Failure> {
+) -> Result<Json<Rejoin>, Failure> {
     control.require_operator(&request, &[], Recording::On).await?;
     let Some(ensemble) = &control.config.ensemble else {
         return Err(Failure::new(StatusCode::CONFLICT, "this server is standalone, so it has no ensemble to rejoin"));
@@ -33,5 +33,5 @@ pub(crate) async fn run(
         true => control.machines.replica(|replica, now, out| replica.rejoin(now, out)).await?,
         false => None,
     };
-    Ok(Json(json!({ "server": ensemble.my_id, "missing_writes": to_json(released) })))
+    Ok(Json(Rejoin { server: ensemble.my_id, missing_writes: released.map(range) }))
 }

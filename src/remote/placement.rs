@@ -13,6 +13,13 @@ pub struct Placements {
     pub candidates: Vec<Candidate>,
 }
 
+/// The answer to `POST /placement/trial`.
+#[derive(Serialize, Deserialize)]
+pub struct Trial {
+    /// As in [`Placements`].
+    pub present: String,
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Candidate {
     /// The placement, in words.

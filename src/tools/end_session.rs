@@ -4,11 +4,11 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use ringkeeper_client::{Error, Options};
+use ringkeeper_remote::answers::{EndedSession, MemberReport};
 use ringkeeper_remote::http;
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::SessionId;
-use serde::Deserialize;
-use serde_json::Value;
+use serde_json::json;
 
 use crate::ensemble::requests::ServerArgs;
 use crate::error::{Explain, Outcome};
@@ -20,28 +20,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A member refuses a request at once. So a request that is still open after this time is waiting for the client.
 const REFUSAL_TIME: Duration = Duration::from_secs(1);
-
-/// What the end of sessions has to wait for, as a member reports it.
-#[derive(Clone, Copy, Default, Deserialize)]
-pub(crate) struct EndWait {
-    /// How many of the sessions own ephemeral znodes.
-    pub holders: usize,
-    ephemerals: u64,
-    /// The longest timeout of those sessions.
-    timeout_ms: u64,
-    ms_max: u64,
-}
-
-impl EndWait {
-    /// After this time, the member reports a failure.
-    pub(crate) fn limit(&self) -> Duration {
-        Duration::from_millis(self.ms_max)
-    }
-
-    pub(crate) fn duration_text(&self) -> String {
-        format!("about {} s, and at most {} s", self.timeout_ms.div_ceil(1000), self.ms_max.div_ceil(1000))
-    }
-}
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct EndSessionArgs {
@@ -64,8 +42,8 @@ pub struct EndSessionArgs {
 pub fn run(args: &EndSessionArgs) -> Outcome {
     let session = args.session;
     let answer = end(args).or_code("RK4031")?;
-    match answer["ephemerals"].as_u64().unwrap_or(0) {
-        _ if args.json => outln!("{answer}"),
+    match answer.ephemerals {
+        _ if args.json => outln!("{}", json!(answer)),
         0 => outln!("Session {session} has ended. It had no ephemeral znodes."),
         1 => outln!("Session {session} has ended, and its ephemeral znode is deleted."),
         count => outln!("Session {session} has ended, and its {count} ephemeral znodes are deleted."),
@@ -73,13 +51,12 @@ pub fn run(args: &EndSessionArgs) -> Outcome {
     Ok(())
 }
 
-fn end(args: &EndSessionArgs) -> Result<Value, String> {
+fn end(args: &EndSessionArgs) -> Result<EndedSession, String> {
     let (session, ensemble) = (args.session, args.server.ensemble.open()?);
     let (options, mut server) = (&ensemble.options, ensemble.any()?.to_string());
     // If this fails, the request itself reports why.
     let inquire = |server: &str| http::request(options, server, "GET", &format!("/member?session={session}"));
-    let member = inquire(&server).unwrap_or_default();
-    let wait = EndWait::deserialize(&member["end_wait"]).unwrap_or_default();
+    let wait = MemberReport::of(inquire(&server).unwrap_or_default()).end_wait.unwrap_or_default();
     let waits = wait.holders > 0 && !args.now;
     let (_running, ended) = channel::<()>();
     if waits {
@@ -95,16 +72,12 @@ fn end(args: &EndSessionArgs) -> Result<Value, String> {
     loop {
         let is_again = attempts > 0;
         let target = format!("/end-session?session={session}&now={}&again={is_again}", args.now);
-        let ask = || http::request_logged_in(&patient, &server, "POST", &target);
+        let ask = || http::parse(&server, http::request_logged_in(&patient, &server, "POST", &target)?);
         attempts += 1;
         let why = match with_progress(&format!("waiting for {server}"), ask) {
-            Ok(mut answer) => {
-                if is_again {
-                    // The session may have ended between two requests.
-                    answer["ephemerals"] = wait.ephemerals.into();
-                }
-                return Ok(answer);
-            }
+            // The session may have ended between two requests.
+            Ok(answer) if is_again => return Ok(EndedSession { ephemerals: wait.ephemerals, ..answer }),
+            Ok(answer) => return Ok(answer),
             Err(Error::Unreachable(why)) if !waits => return Err(format!("{why}. {}", crate::OPEN_ADMIN_PORT)),
             Err(why) => why,
         };

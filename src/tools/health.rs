@@ -9,6 +9,7 @@ use clap::Args;
 use ringkeeper_auth::tls::{Client, Settings};
 use ringkeeper_client::Options;
 use ringkeeper_config::{Config, ConfigError, HttpPort, Request};
+use ringkeeper_remote::answers::MemberReport;
 use ringkeeper_sys::{errln, outln};
 use serde_json::{Value, json};
 
@@ -75,10 +76,10 @@ fn ask(args: &HealthArgs) -> Result<String, String> {
 /// Asks the member's admin port why it has no leader.
 fn no_quorum_reason(config: &Config) -> Option<String> {
     let id = config.ensemble.as_ref()?.my_id.to_string();
+    let report = MemberReport::of(get(config.http.admin.as_ref()?, "/member").ok()?);
     // Another member on this host may have taken the port.
-    let report = get(config.http.admin.as_ref()?, "/member").ok().filter(|report| report["id"] == *id)?;
-    let problems = report["certificate_problems"].as_array()?.iter().filter_map(Value::as_str);
-    let reasons = Vec::from_iter([report["no_quorum_reason"].as_str()?].into_iter().chain(problems));
+    let reason = report.no_quorum_reason.filter(|_| report.id.as_ref() == Some(&id))?;
+    let reasons = [vec![reason], report.certificate_problems].concat();
     Some(format!("server {id} has no leader: {}", reasons.join("; ").replace(char::is_control, "?")))
 }
 

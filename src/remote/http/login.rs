@@ -10,9 +10,9 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use ringkeeper_auth::sasl::Keytab;
 use ringkeeper_sys::errln;
 use ringkeeper_wire::base::PeerAddress;
-use serde_json::Value;
 
 use super::{Port, exchange, is_on_this_host};
+use crate::answers::MemberReport;
 use crate::codes::{Code, Coded};
 use ringkeeper_client::{Error, Login, kerberos};
 
@@ -80,8 +80,8 @@ impl Port {
             Login::Kerberos { .. } => ("kerberos", "Kerberos"),
         };
         // A server that lacks a method would ignore the login in silence.
-        let member = if method == "digest" { Value::Null } else { self.member()? };
-        if method != "digest" && member["login"] != method {
+        let member = if method == "digest" { MemberReport::default() } else { self.member()? };
+        if method != "digest" && member.login.as_deref() != Some(method) {
             return Ok(Err(format!(
                 "the admin port {address} cannot take a {title} login: its server is Apache ZooKeeper, or is not \
                  configured for this kind of login. Use another member, or the digest super user"
@@ -102,17 +102,17 @@ impl Port {
             // The server's principal contains its host name, which a loopback address does not reveal. So use the
             // principal that the port announces, or else the host of the client port.
             Login::Kerberos { keytab, service } if is_on_this_host(address) => {
-                negotiate(keytab.as_ref(), service, &self.options.servers[0], member["principal"].as_str())?
+                negotiate(keytab.as_ref(), service, &self.options.servers[0], member.principal.as_deref())?
             }
             Login::Kerberos { keytab, service } => negotiate(keytab.as_ref(), service, address, None)?,
         })))
     }
 
-    /// The answer to `GET /member`. Null if the port refuses that request.
-    fn member(&self) -> Result<Value, Error> {
+    /// The answer to `GET /member`. Empty if the port refuses that request.
+    fn member(&self) -> Result<MemberReport, Error> {
         match exchange(self, Credentials::default(), "GET", "/member")? {
-            Err(Coded { code: Code::NoSuchRoute, .. }) => Ok(Value::Null),
-            answer => answer.map_err(|it| it.error),
+            Err(Coded { code: Code::NoSuchRoute, .. }) => Ok(MemberReport::default()),
+            answer => answer.map(MemberReport::of).map_err(|it| it.error),
         }
     }
 
@@ -129,7 +129,7 @@ impl Port {
         }
         // If the port refuses this request, the real request reports why.
         let member = exchange(self, Credentials::default(), "GET", "/member")?.unwrap_or_default();
-        let file = member["key_file"].as_str().map(PathBuf::from);
+        let file = MemberReport::of(member).key_file.map(PathBuf::from);
         files().extend(file.clone().map(|file| (self.address.clone(), file)));
         Ok(file)
     }

@@ -9,13 +9,12 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use ringkeeper_client::{Cause, Error, at_once, parse_address};
+use ringkeeper_remote::answers::BackupSource;
 use ringkeeper_remote::{ConnectArgs, http};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::{WallMs, Zxid};
-use serde::Deserialize;
 use serde_json::Value;
 
-use crate::end_session::EndWait;
 use crate::ensemble::{AdminAddress, Ensemble, EnsembleArgs, Identity, check_without_session, route_or_commands};
 use crate::error::{CommandError, Explain, Outcome};
 
@@ -37,49 +36,6 @@ pub(super) struct MemberArgs {
     ensemble: EnsembleArgs,
 }
 
-/// The answer of `/backup/source`.
-#[derive(Clone, Default, Deserialize)]
-pub(super) struct Facts {
-    /// `None` on a standalone server.
-    pub id: Option<i64>,
-    /// The unique id of the member's ensemble, if it has one yet.
-    pub ensemble: Option<String>,
-    /// `None` while it does not serve.
-    role: Option<String>,
-    zxid: i64,
-    pub znodes: usize,
-    pub sessions: Option<usize>,
-    /// What a restore has to wait for.
-    pub end_wait: EndWait,
-    /// The member's clock, in milliseconds since 1970.
-    time: i64,
-    /// The ensemble's display name.
-    name: String,
-    /// `None` if the facts come from the AdminServer's commands.
-    pub limits: Option<Limits>,
-    /// The path of the AdminServer's commands.
-    pub commands: String,
-    pub members: Vec<Listed>,
-}
-
-/// How large a backup the member can restore.
-#[derive(Clone, Copy, Deserialize)]
-pub(super) struct Limits {
-    /// The memory limit for the tree.
-    pub tree_bytes: u64,
-    /// How many lookup tables the member keeps for the tree. Each adds to the memory that a znode needs.
-    pub indexes: u64,
-    /// The size of the largest backup that fits on its disk.
-    pub disk_bytes: u64,
-}
-
-/// A member's id and admin address, as another member reports them.
-#[derive(Clone, Deserialize)]
-pub(super) struct Listed {
-    id: i64,
-    admin: String,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Product {
     Ringkeeper,
@@ -93,7 +49,7 @@ pub(super) struct Member {
     /// `[http[s]://]HOST:PORT`.
     pub address: String,
     pub product: Product,
-    pub facts: Facts,
+    pub facts: BackupSource,
     /// When `facts` arrived.
     answered_at: Instant,
     is_from_command_line: bool,
@@ -369,10 +325,9 @@ impl Members {
 
     fn ask(&self, address: &str) -> Result<Member, Error> {
         let get = |target| http::request_logged_in(&self.ensemble.options, address, "GET", target);
-        let route = || Ok(serde_json::from_value(get("/backup/source")?).map(|facts| (Product::Ringkeeper, facts)));
+        let route = || Ok(http::parse(address, get("/backup/source")?).map(|facts| (Product::Ringkeeper, facts)));
         let commands = || Ok(Ok(by_commands(&get("/commands/server_stats")?, &get("/commands/configuration")?)));
-        let (product, facts) = route_or_commands(route, commands)?
-            .map_err(|why| Error::Protocol(format!("the answer of {address} is not understood: {why}")))?;
+        let (product, facts) = route_or_commands(route, commands)??;
         Ok(Member {
             address: address.to_owned(),
             product,
@@ -384,9 +339,9 @@ impl Members {
 }
 
 /// Builds the facts from ZooKeeper's AdminServer commands. A server that is not serving sends only an error.
-fn by_commands(stats: &Value, configuration: &Value) -> (Product, Facts) {
+fn by_commands(stats: &Value, configuration: &Value) -> (Product, BackupSource) {
     let role = stats["server_stats"]["server_state"].as_str();
-    let facts = Facts {
+    let facts = BackupSource {
         id: configuration["server_id"].as_i64().filter(|_| role != Some("standalone")),
         role: role.map(str::to_owned),
         zxid: stats["server_stats"]["last_processed_zxid"].as_i64().unwrap_or_default(),
@@ -394,7 +349,7 @@ fn by_commands(stats: &Value, configuration: &Value) -> (Product, Facts) {
         // These commands do not report the clock, but `--rotate` orders its files by this time.
         time: ringkeeper_sys::clock::now().wall.0,
         commands: "/commands".to_owned(),
-        ..Facts::default()
+        ..BackupSource::default()
     };
     let is_ringkeeper = stats["version"].as_str().is_some_and(|version| version.contains("ringkeeper"));
     (if is_ringkeeper { Product::RingkeeperWithoutBackupRoutes } else { Product::Apache }, facts)

@@ -11,12 +11,13 @@ use ringkeeper_client::at_once;
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::upwards;
 use ringkeeper_machines::replica::RestoreLimits;
+use ringkeeper_remote::answers::Limits;
 use ringkeeper_remote::codes::Code;
 use ringkeeper_remote::http::{self, Transfer};
 use ringkeeper_wire::base::{Zxid, path};
 
 use super::contents::Contents;
-use super::members::{Limits, Member, MemberArgs, Members, Product};
+use super::members::{Member, MemberArgs, Members, Product};
 use super::open::Backup;
 use super::progress::Meter;
 use super::{is_stdio, prepare, print_stderr, print_stdout};

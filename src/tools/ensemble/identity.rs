@@ -8,6 +8,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 
 use ringkeeper_client::{Error, Options, parse_address};
 use ringkeeper_history::json::parse_hex;
+use ringkeeper_remote::answers::{MemberReport, ZxidRange};
 use ringkeeper_remote::http;
 use ringkeeper_remote::http::Sender;
 use ringkeeper_state::mail::MissingWrites;
@@ -112,17 +113,15 @@ pub(crate) struct Identity {
     election_port: Option<u16>,
 }
 
-/// Reads the field `missing_writes` of an answer.
-pub(crate) fn missing_writes(answer: &Value) -> Option<MissingWrites> {
-    let zxid = |name: &str| parse_hex(answer["missing_writes"][name].as_str()?).map(Zxid);
-    Some(MissingWrites { after: zxid("after")?, through: zxid("through")? })
+pub(crate) fn missing_writes(range: ZxidRange) -> Option<MissingWrites> {
+    Some(MissingWrites { after: Zxid(parse_hex(&range.after)?), through: Zxid(parse_hex(&range.through)?) })
 }
 
 impl Identity {
     /// Asks the port with `GET /member`, or with ZooKeeper's AdminServer commands if it does not have that path.
     pub(crate) fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, Error> {
-        let route = || match ask::get(Sender::Anonymous, options, admin, "/member")? {
-            answer if answer["ready"].is_boolean() => Ok(Identity::of(&answer, options.tls.is_some())),
+        let route = || match MemberReport::of(ask::get(Sender::Anonymous, options, admin, "/member")?) {
+            report if report.ready.is_some() => Ok(Identity::of(report, options.tls.is_some())),
             _ => Err(Error::Protocol(format!("{admin} does not serve /member"))),
         };
         let mut identity = route_or_commands(route, || Identity::by_commands(options, admin))?;
@@ -152,39 +151,35 @@ impl Identity {
         !strangers.is_empty() && self.client_ports.iter().chain(&self.election_port).any(belongs_to_another)
     }
 
-    fn of(answer: &Value, is_tls: bool) -> Identity {
-        let (id, list) = (server_id(&answer["id"]), answer["list"].as_str().and_then(|it| View::parse(it).ok()));
-        let items = |name: &str| answer[name].as_array().into_iter().flatten();
-        let admin_ports = answer["admin_ports"].as_object().into_iter().flatten();
-        let admin_port = |(id, at): (&String, &Value)| {
-            Some((ServerId(id.parse().ok()?), parse_address(at.as_str()?, http::ADMIN_PORT).ok()?))
-        };
+    fn of(report: MemberReport, is_tls: bool) -> Identity {
+        let parse_id = |id: &str| id.parse().ok().map(ServerId);
+        let ids = |ids: Option<Vec<String>>| ids.iter().flatten().filter_map(|id| parse_id(id)).collect();
+        let (id, list) = (report.id.as_deref().and_then(parse_id), report.list.and_then(|it| View::parse(&it).ok()));
+        let admin_port =
+            |(id, at): (&String, &Value)| Some((parse_id(id)?, parse_address(at.as_str()?, http::ADMIN_PORT).ok()?));
         Identity {
             election_port: id.and_then(|id| Some(list.as_ref()?.members.get(&id)?.addresses[0].election_port)),
             id,
             list,
             is_list_current: true,
-            ensemble: Provenance {
-                identity: text(&answer["ensemble"]),
-                name: text(&answer["name"]).unwrap_or_default(),
-            },
-            ages: serde_json::from_value(answer["ages"].clone()).unwrap_or_default(),
-            client_ports: ["client_port", "secure_client_port"].iter().filter_map(|it| port(&answer[it])).collect(),
-            client_port: port(&answer[if is_tls { "secure_client_port" } else { "client_port" }]),
-            admin_ports: admin_ports.filter_map(admin_port).collect(),
-            version: text(&answer["version"]),
-            placement: text(&answer["placement"]),
-            zxid: text(&answer["zxid"]),
-            jute_maxbuffer: answer["jute_maxbuffer"].as_u64(),
-            no_quorum_reason: text(&answer["no_quorum_reason"]),
-            foreign_members: items("foreign_members").filter_map(server_id).collect(),
-            missing_writes: missing_writes(answer),
-            key_file: text(&answer["key_file"]),
-            voters_without_data: items("voters_without_data").filter_map(server_id).collect(),
-            certificate_problems: items("certificate_problems").filter_map(text).collect(),
-            tuning: serde_json::from_value(answer["tuning"].clone()).unwrap_or_default(),
-            login_problems: items("login_problems").filter_map(text).collect(),
-            not_ready_reason: text(&answer["reason"]).filter(|_| answer["ready"] == false),
+            ensemble: Provenance { identity: report.ensemble, name: report.name },
+            ages: serde_json::from_value(report.ages.into()).unwrap_or_default(),
+            client_ports: report.client_port.into_iter().chain(report.secure_client_port).collect(),
+            client_port: if is_tls { report.secure_client_port } else { report.client_port },
+            admin_ports: report.admin_ports.iter().filter_map(admin_port).collect(),
+            version: report.version,
+            placement: report.placement,
+            zxid: report.zxid,
+            jute_maxbuffer: report.jute_maxbuffer,
+            no_quorum_reason: report.no_quorum_reason,
+            foreign_members: ids(report.foreign_members),
+            missing_writes: report.missing_writes.and_then(missing_writes),
+            key_file: report.key_file,
+            voters_without_data: ids(report.voters_without_data),
+            certificate_problems: report.certificate_problems,
+            tuning: serde_json::from_value(report.tuning.into()).unwrap_or_default(),
+            login_problems: report.login_problems,
+            not_ready_reason: report.reason.filter(|_| report.ready == Some(false)),
         }
     }
 

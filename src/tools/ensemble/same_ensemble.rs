@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use ringkeeper_client::{Client, Options};
+use ringkeeper_remote::answers::MemberReport;
 use ringkeeper_remote::http;
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::PeerAddress;
@@ -25,7 +26,7 @@ pub(crate) fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Resu
     let ask = || http::request(options, &admin.to_string(), "GET", &format!("/member?session={}", status.session));
     // The member may not have received the new session yet, so retry after `false`. The loop also ends if the member
     // gives neither `true` nor `false`.
-    while let Some(has_session) = ask().ok().and_then(|it| it["has_session"].as_bool()) {
+    while let Some(has_session) = ask().ok().and_then(|it| MemberReport::of(it).has_session) {
         if has_session {
             return Ok(identity.ensemble);
         }

@@ -1,8 +1,8 @@
 //! `ringkeeper rejoin`: lets a member back in that stays out because it has acknowledged writes that its ensemble lacks.
 
 use clap::Args;
+use ringkeeper_remote::answers::Rejoin;
 use ringkeeper_sys::outln;
-use serde_json::Value;
 
 use super::server_list;
 use crate::ensemble::missing_writes;
@@ -20,7 +20,7 @@ pub struct RejoinArgs {
 
 pub fn rejoin(args: &RejoinArgs) -> Outcome {
     let (answer, id) = (ask(args).or_code("RK3122")?, args.id);
-    match missing_writes(&answer) {
+    match answer.missing_writes.and_then(missing_writes) {
         Some(missing) => {
             outln!(
                 "Server {id} rejoins. It sets its files aside in ringkeeper/replaced.*, and copies the leader's data."
@@ -33,13 +33,13 @@ pub fn rejoin(args: &RejoinArgs) -> Outcome {
 }
 
 /// Asks the named admin ports, and then those of the other members, until the right member answers.
-fn ask(args: &RejoinArgs) -> Result<Value, String> {
+fn ask(args: &RejoinArgs) -> Result<Rejoin, String> {
     let (ensemble, target) = (args.server.ensemble.open()?, format!("/rejoin?server={}", args.id));
     let (mut answered, mut problems) = (Vec::new(), Vec::new());
-    for answer in ensemble.ask_in_turn::<Value>(("POST", &target), true)? {
+    for answer in ensemble.ask_in_turn::<Rejoin>(("POST", &target), true)? {
         match answer {
-            Ok(answer) if answer["server"] == args.id => return Ok(answer),
-            Ok(answer) => answered.extend(answer["server"].as_i64()),
+            Ok(answer) if u64::try_from(answer.server) == Ok(args.id) => return Ok(answer),
+            Ok(answer) => answered.push(answer.server),
             Err(refusal) => problems.push(refusal.error),
         }
     }

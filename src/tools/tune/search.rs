@@ -13,7 +13,7 @@ use ringkeeper_client::{Client, Options};
 use ringkeeper_config::CpuSet;
 use ringkeeper_config::live_placement::PLACEMENT_KEYS;
 use ringkeeper_remote::http;
-use ringkeeper_remote::placement::{Candidate, Placements};
+use ringkeeper_remote::placement::{Candidate, Placements, Trial};
 use ringkeeper_sys::{errln, out, random};
 
 use super::fragment::Fragment;
@@ -103,9 +103,8 @@ impl Member {
         if identity.placement.is_none() {
             return Err(format!("{admin} cannot move its threads; a search needs a running ringkeeper server"));
         }
-        let answer = http::request_logged_in(&options, &admin, "GET", "/placement").map_err(|it| it.to_string())?;
-        let placements =
-            serde_json::from_value(answer).map_err(|error| format!("{admin} answers /placement wrongly: {error}"))?;
+        let answer = http::request_logged_in(&options, &admin, "GET", "/placement");
+        let placements = answer.and_then(|it| http::parse(&admin, it)).map_err(|it| it.to_string())?;
         let member = Member { options, admin, placements, id: random::seed() };
         member.check_client_port().map(|()| member)
     }
@@ -129,9 +128,9 @@ impl Member {
     fn try_for(&self, candidate: Option<&Candidate>, time: Duration) -> Result<(), String> {
         let selection = candidate.map(|it| format!("&{}", it.query)).unwrap_or_default();
         let target = format!("/placement/trial?search={}&ms={}{selection}", self.id, time.as_millis());
-        let answer =
-            http::request_logged_in(&self.options, &self.admin, "POST", &target).map_err(|it| it.to_string())?;
-        match answer["present"] == self.placements.present {
+        let answer = http::request_logged_in(&self.options, &self.admin, "POST", &target);
+        let trial: Trial = answer.and_then(|it| http::parse(&self.admin, it)).map_err(|it| it.to_string())?;
+        match trial.present == self.placements.present {
             true => Ok(()),
             false => Err("the server's placement was reloaded during the search; search again".to_owned()),
         }
