@@ -11,11 +11,13 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::extract::Query;
 use ringkeeper_machines::shard::{ChangeInfo, Samples};
+use ringkeeper_remote::console::{HotPath, RecentActivity};
 use ringkeeper_state::tree::AncestorAcls;
 use ringkeeper_wire::base::WallMs;
 use serde_json::{Value, json};
 
 use super::hot_paths::{self, Selection};
+use super::members::Gathered;
 use super::path_load::Load;
 use super::user::User;
 use super::{Answer, Console, compute, locked};
@@ -162,12 +164,12 @@ async fn slow(console: &Console) -> Result<Vec<Slow>, Failure> {
 pub(super) async fn show(user: User, Query(selection): Query<Selection>) -> Answer {
     let hot = hot_paths::of_all_members(user.clone(), selection.clone()).await?;
     let slow = user.console.state.slow.get((), slow(&user.console)).await?;
-    Ok(Json(compute(move || render(&user, &hot, &slow, &selection.filter)).await))
+    Ok(Json(compute(move || render(&user, hot, &slow, &selection.filter)).await))
 }
 
 /// Builds the answer, with only the paths that the user could find by listing children. A slow request for any other
 /// path is shown without its path, unless the user has set a filter.
-fn render(user: &User, hot: &Value, slow: &[Slow], filter: &str) -> Value {
+fn render(user: &User, hot: Gathered<HotPath>, slow: &[Slow], filter: &str) -> Value {
     let activity = locked(&user.console.state.activity).clone();
     let is_shown = |path: &str, guards: &AncestorAcls| path.contains(filter) && user.can_discover(path, guards, "/");
     let slow = slow.iter().filter_map(|(request, guards)| {
@@ -178,13 +180,13 @@ fn render(user: &User, hot: &Value, slow: &[Slow], filter: &str) -> Value {
     let changes = changes.map(
         |(at, it)| json!({ "time": at.0, "operation": it.operation, "path": it.path, "zxid": it.zxid.to_string() }),
     );
-    json!({
-        "changes": changes.collect::<Value>(),
-        "changes_per_second": activity.per_second(activity.collections.iter().map(|it| it.change_count as f64).sum()),
-        "sampled_seconds": activity.collections.iter().map(|it| it.seconds).sum::<f64>(),
-        "is_sample": activity.collections.iter().any(|collection| collection.has_unsampled_changes),
-        "hot": hot["hot"],
-        "missing": hot["missing"],
-        "slow": slow.collect::<Vec<_>>(),
+    json!(RecentActivity {
+        changes: changes.collect(),
+        changes_per_second: activity.per_second(activity.collections.iter().map(|it| it.change_count as f64).sum()),
+        sampled_seconds: activity.collections.iter().map(|it| it.seconds).sum(),
+        is_sample: activity.collections.iter().any(|collection| collection.has_unsampled_changes),
+        hot: hot.rows,
+        missing: hot.missing,
+        slow: slow.collect(),
     })
 }

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::extract::Query;
 use ringkeeper_machines::shard::{ClientInfo, Shard};
+use ringkeeper_remote::console::{Client, Clients, Load, Sum};
 use ringkeeper_wire::base::{Id, limits};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::members::Gathered;
 use super::user::User;
@@ -20,36 +21,6 @@ use ringkeeper_http::Failure;
 /// How many of a client's names are shown, and how many characters of each.
 const USERS_MAX: usize = 4;
 const USER_CHARS_MAX: usize = 128;
-
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Client {
-    pub session: String,
-    pub member: Option<String>,
-    pub host: String,
-    port: u16,
-    users: Vec<String>,
-    /// When the connection was established, in milliseconds since 1970.
-    since: i64,
-    timeout_ms: i32,
-    latency_ms: f64,
-    last_op: String,
-    #[serde(flatten)]
-    load: Load,
-}
-
-/// The counters of one client, or their sums for a host or user. `received` and `queued` count requests.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
-struct Load {
-    received: u64,
-    queued: u64,
-    watches: u64,
-    ephemerals: u64,
-    /// Requests a second, pings included. `None` until the client was seen twice.
-    rate: Option<f64>,
-    /// Bytes of requests and replies.
-    bytes: u64,
-    byte_rate: Option<f64>,
-}
 
 /// The last two checkpoints of each session's counters, the older first. Rates are computed from them.
 #[derive(Default)]
@@ -95,26 +66,16 @@ enum Order {
     Ephemerals,
 }
 
-impl Load {
-    fn add(&mut self, other: Load) {
-        self.received = self.received.saturating_add(other.received);
-        self.queued = self.queued.saturating_add(other.queued);
-        self.watches = self.watches.saturating_add(other.watches);
-        self.ephemerals = self.ephemerals.saturating_add(other.ephemerals);
-        self.rate = self.rate.into_iter().chain(other.rate).reduce(|one, other| one + other);
-        self.bytes = self.bytes.saturating_add(other.bytes);
-        self.byte_rate = self.byte_rate.into_iter().chain(other.byte_rate).reduce(|one, other| one + other);
-    }
-
-    fn rank(self, order: Order) -> Reverse<u64> {
-        Reverse(match order {
-            Order::Received => self.received,
+impl Order {
+    fn rank(self, load: Load) -> Reverse<u64> {
+        Reverse(match self {
+            Order::Received => load.received,
             // Scaled, so that rates below one per second still differ as integers.
-            Order::Rate => (self.rate.unwrap_or_default() * 1000.0) as u64,
-            Order::ByteRate => self.byte_rate.unwrap_or_default() as u64,
-            Order::Queued => self.queued,
-            Order::Watches => self.watches,
-            Order::Ephemerals => self.ephemerals,
+            Order::Rate => (load.rate.unwrap_or_default() * 1000.0) as u64,
+            Order::ByteRate => load.byte_rate.unwrap_or_default() as u64,
+            Order::Queued => load.queued,
+            Order::Watches => load.watches,
+            Order::Ephemerals => load.ephemerals,
         })
     }
 }
@@ -190,32 +151,24 @@ pub(super) struct ClientQuery {
 
 pub(super) async fn of_all_members(user: User, Query(choice): Query<ClientQuery>) -> Answer {
     let all = all(&user).await?;
-    Ok(Json(compute(move || select(&all, &choice)).await))
+    Ok(Json(compute(move || json!(select(&all, &choice))).await))
 }
 
-fn select(all: &Gathered<Client>, ClientQuery { session, member, filter, order }: &ClientQuery) -> Value {
+fn select(all: &Gathered<Client>, ClientQuery { session, member, filter, order }: &ClientQuery) -> Clients {
     let is_chosen = |it: &&Client| {
         session.as_ref().is_none_or(|session| *session == it.session)
             && (member.is_none() || *member == it.member)
             && [&it.session, &it.host].into_iter().chain(&it.users).any(|text| text.contains(filter))
     };
     let mut clients: Vec<&Client> = all.rows.iter().filter(is_chosen).collect();
-    clients.sort_by_key(|it| it.load.rank(*order));
-    json!({
-        "clients": clients[..clients.len().min(limits::CONSOLE_ROWS_MAX)],
-        "hosts": sum_by(&clients, *order, |it| it.host.clone()),
-        "users": sum_by(&clients, *order, |it| it.users.join(", ")),
-        "total": clients.len(),
-        "missing": all.missing,
-    })
-}
-
-#[derive(Default, Serialize)]
-struct Sum {
-    name: String,
-    sessions: usize,
-    #[serde(flatten)]
-    load: Load,
+    clients.sort_by_key(|it| order.rank(it.load));
+    Clients {
+        clients: clients.iter().take(limits::CONSOLE_ROWS_MAX).map(|it| (*it).clone()).collect(),
+        hosts: sum_by(&clients, *order, |it| it.host.clone()),
+        users: sum_by(&clients, *order, |it| it.users.join(", ")),
+        total: clients.len(),
+        missing: all.missing.clone(),
+    }
 }
 
 fn sum_by(clients: &[&Client], order: Order, name: fn(&Client) -> String) -> Vec<Sum> {
@@ -226,7 +179,7 @@ fn sum_by(clients: &[&Client], order: Order, name: fn(&Client) -> String) -> Vec
         sum.load.add(client.load);
     }
     let mut sums: Vec<Sum> = sums.into_iter().map(|(name, sum)| Sum { name, ..sum }).collect();
-    sums.sort_by_key(|sum| sum.load.rank(order));
+    sums.sort_by_key(|sum| order.rank(sum.load));
     sums.truncate(limits::CONSOLE_ROWS_MAX);
     sums
 }

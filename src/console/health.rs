@@ -13,6 +13,7 @@ use ringkeeper_config::ensemble::size_warning;
 use ringkeeper_machines::admin::logins;
 use ringkeeper_machines::replica::Stance;
 use ringkeeper_machines::shard::OversizedRequest;
+use ringkeeper_remote::console::{Health, HealthFinding, HealthLevel as Level};
 use ringkeeper_remote::findings::{self as shared, Subject};
 use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::metrics::Counter;
@@ -20,8 +21,8 @@ use ringkeeper_state::mail::{ElectionKind, Report, SurveyKind};
 use ringkeeper_state::tree::Quantity;
 use ringkeeper_wire::phrases::SET_ASIDE_ADVICE;
 use rustix::fs::Access;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::charts::{HOUR_MS, Point, lost_lines, refused, total};
 use super::ensemble::{self, Ensemble};
@@ -30,31 +31,12 @@ use super::{Answer, compute, locked};
 use ringkeeper_http::znode_limits::{LimitUsage, LimitUsages};
 use ringkeeper_http::{Failure, readiness};
 
-#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Level {
-    Good,
-    Warning,
-    Bad,
-}
-
-#[derive(Serialize)]
 struct Finding {
     level: Level,
     title: &'static str,
     detail: String,
     advice: String,
-    /// The manual's page about this finding. Callers identify a finding by its topic, which is stable, not by its
-    /// title.
     topic: &'static str,
-}
-
-#[derive(Serialize)]
-struct Listed {
-    #[serde(flatten)]
-    finding: Finding,
-    /// `ringkeeper status` skips these, because it takes a roll call of its own.
-    is_from_roll_call: bool,
 }
 
 /// The inputs of the checks.
@@ -320,7 +302,7 @@ fn lost_log_lines(observed: &Observations<'_>) -> impl Iterator<Item = Finding> 
     )
 }
 
-async fn all_findings(user: &User) -> Result<Vec<Listed>, Failure> {
+async fn all_findings(user: &User) -> Result<Vec<HealthFinding>, Failure> {
     user.require_administrator().await?;
     let (console, control) = (&user.console, &user.console.control);
     let ensemble = ensemble::current(console).await?;
@@ -367,7 +349,16 @@ async fn all_findings(user: &User) -> Result<Vec<Listed>, Failure> {
         Vec::from_iter(ensemble.findings.iter().filter(|it| !is_repeated(it)).filter_map(of_roll_call));
     // A check that passes here does not pass for the ensemble if another member fails it.
     findings.retain(|own| own.level != Level::Good || from_roll_call.iter().all(|it| it.title != own.title));
-    let mark = |is_from_roll_call| move |finding| Listed { finding, is_from_roll_call };
+    let mark = |is_from_roll_call| {
+        move |Finding { level, title, detail, advice, topic }| HealthFinding {
+            level,
+            title: title.to_owned(),
+            detail,
+            advice,
+            topic: topic.to_owned(),
+            is_from_roll_call,
+        }
+    };
     Ok(findings.into_iter().map(mark(false)).chain(from_roll_call.into_iter().map(mark(true))).collect())
 }
 
@@ -553,11 +544,11 @@ async fn everything(user: User) -> Answer {
     let survey = async { Ok(user.console.control.machines.survey(SurveyKind::Metrics).await?) };
     let report = user.console.state.report.get((), survey).await?;
     let round_trips = report.replica.member.iter().flat_map(|member| &member.round_trips_us);
-    Ok(Json(json!({
-        "findings": findings,
-        "round_trips_ms": round_trips.map(|(id, micros)| (id.to_string(), *micros as f64 / 1e3)).collect::<Value>(),
-        "settings": user.console.effective.to_json(),
-        "notes": user.console.effective.notices(NoticeLevel::Info),
+    Ok(Json(json!(Health {
+        findings,
+        round_trips_ms: round_trips.map(|(id, micros)| (id.to_string(), (*micros as f64 / 1e3).into())).collect(),
+        settings: user.console.effective.rows(),
+        notes: user.console.effective.notices(NoticeLevel::Info),
     })))
 }
 

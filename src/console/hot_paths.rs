@@ -2,13 +2,13 @@
 //! applies all writes, but serves only its own clients' reads. So the other members are asked for their reads.
 
 use axum::extract::Query;
+use ringkeeper_remote::console::{HotPath, Missing};
 use ringkeeper_state::tree::AncestorAcls;
 use ringkeeper_wire::base::limits;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::activity::{self, ROWS_SHOWN, WINDOW_SECONDS};
-use super::members::{Gathered, Missing};
+use super::members::Gathered;
 use super::path_load::{self, Load};
 use super::user::User;
 use super::{Answer, bad_request, compute};
@@ -89,9 +89,8 @@ async fn reads_at_others(user: &User, seconds: Option<u32>) -> Result<Gathered<L
     Ok(all)
 }
 
-/// Returns a JSON object. `hot` lists the busiest paths, and `missing` the members whose reads are absent or
-/// incomplete.
-pub(super) async fn of_all_members(user: User, selection: Selection) -> Result<Value, Failure> {
+/// The busiest paths, and the members whose reads are absent or incomplete.
+pub(super) async fn of_all_members(user: User, selection: Selection) -> Result<Gathered<HotPath>, Failure> {
     admit(&user, &selection).await?;
     let Selection { filter, seconds } = selection;
     let activity = activity::current(&user.console, seconds).await;
@@ -104,7 +103,15 @@ pub(super) async fn of_all_members(user: User, selection: Selection) -> Result<V
         let shown = all
             .filter(|(path, ancestor_acls, _)| path.contains(&filter) && user.can_discover(path, ancestor_acls, "/"));
         let rows = path_load::grouped(shown.map(|(path, _, load)| (path, load)));
-        json!({ "hot": Vec::from_iter(rows.take(ROWS_SHOWN)), "missing": others.missing })
+        let hot = |(path, is_family, Load { reads, writes, bytes, samples }): (&str, _, _)| HotPath {
+            path: path.to_owned(),
+            is_family,
+            reads,
+            writes,
+            bytes,
+            samples,
+        };
+        Gathered { rows: rows.take(ROWS_SHOWN).map(hot).collect(), missing: others.missing.clone() }
     })
     .await)
 }

@@ -63,6 +63,7 @@ use axum::{Router, middleware};
 use cache::Cache;
 pub use manual::{Manual, offer_manual};
 use ringkeeper_config::ConsoleMode;
+use ringkeeper_remote::console::{Client, Watcher};
 use ringkeeper_state::mail::Report;
 use ringkeeper_wire::base::{SessionId, Zxid, limits};
 use serde_json::Value;
@@ -95,10 +96,10 @@ struct ConsoleState {
     names: Cache<(String, Zxid), znodes::Names>,
     locks: Cache<(), locks::Locks>,
     slow: Cache<(), Vec<activity::Slow>>,
-    own_clients: Cache<(), Vec<clients::Client>>,
-    clients: Cache<(), members::Gathered<clients::Client>>,
-    own_watchers: Cache<watchers::WatcherQuery, Vec<watchers::Watcher>>,
-    watchers: Cache<watchers::WatcherQuery, members::Gathered<watchers::Watcher>>,
+    own_clients: Cache<(), Vec<Client>>,
+    clients: Cache<(), members::Gathered<Client>>,
+    own_watchers: Cache<watchers::WatcherQuery, Vec<Watcher>>,
+    watchers: Cache<watchers::WatcherQuery, members::Gathered<Watcher>>,
     own_watches: Cache<SessionId, Vec<holdings::Watch>>,
     /// Keyed by the session, and by the login that was sent to the other members.
     watches: Cache<(SessionId, Option<String>), members::Gathered<holdings::Watch>>,

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::Query;
 use ringkeeper_machines::admin::recipes::{self, Contender, Kind, Recipe, SemaphorePaths};
+use ringkeeper_remote::console::Client;
 use ringkeeper_state::tree::ZnodeInfo;
 use ringkeeper_wire::base::{SessionId, limits, path};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::clients::{self, Client};
+use super::clients;
 use super::members::Gathered;
 use super::user::User;
 use super::{Answer, Console, bad_request, compute};

@@ -10,6 +10,7 @@ use ringkeeper_client::at_once;
 use ringkeeper_http::admin_ports;
 use ringkeeper_remote::answers::MemberReport;
 use ringkeeper_remote::codes::Coded;
+use ringkeeper_remote::console::Missing;
 use ringkeeper_remote::http;
 use ringkeeper_remote::http::Sender;
 use ringkeeper_state::mail::SurveyKind;
@@ -42,12 +43,6 @@ pub(super) struct PeerOptions {
 pub(super) struct Gathered<T> {
     pub rows: Vec<T>,
     pub missing: Vec<Missing>,
-}
-
-#[derive(Serialize)]
-pub(super) struct Missing {
-    pub member: String,
-    pub why: String,
 }
 
 impl Console {

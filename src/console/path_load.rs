@@ -55,15 +55,6 @@ impl Load {
     }
 }
 
-#[derive(Serialize)]
-pub(super) struct Row<'a> {
-    path: &'a str,
-    /// If true, the row is a group: it sums many znodes below `path`.
-    is_family: bool,
-    #[serde(flatten)]
-    load: Load,
-}
-
 /// Sums the loads by key, and sorts the busiest first. A key is ranked by its share of all requests or its share of all
 /// bytes, whichever is larger.
 fn ranked<K: Ord>(loads: impl Iterator<Item = (K, Load)>) -> Vec<(K, Load)> {
@@ -105,12 +96,13 @@ fn parent_if_sequential(path: &str) -> Option<&str> {
     path::parent(path).filter(|_| path.bytes().rev().take_while(u8::is_ascii_digit).count() >= 10)
 }
 
-/// Builds the rows, busiest first. For example, single reads of `/jobs/x1/state` to `/jobs/x16/state` become one row
+/// Builds the rows, busiest first. Each has a path, whether it is a group of znodes below that path, and the load.
+/// For example, single reads of `/jobs/x1/state` to `/jobs/x16/state` become one row
 /// for `/jobs`, while a busy `/jobs/hot` keeps its own row.
 ///
 /// A path is grouped under the highest ancestor that has at least `GROUP_MIN` minor children, if the path leads through
 /// one of those children. Failing that, a sequential znode is grouped under its parent.
-pub(super) fn grouped<'a>(loads: impl Iterator<Item = (&'a str, Load)>) -> impl Iterator<Item = Row<'a>> {
+pub(super) fn grouped<'a>(loads: impl Iterator<Item = (&'a str, Load)>) -> impl Iterator<Item = (&'a str, bool, Load)> {
     let paths = summed(loads);
     let subtrees = summed(paths.iter().flat_map(|(path, load)| from_root(path).map(|it| (it, *load))));
     let parent_if_minor = |child: &'a str| {
@@ -129,7 +121,7 @@ pub(super) fn grouped<'a>(loads: impl Iterator<Item = (&'a str, Load)>) -> impl 
         group.or_else(|| parent_if_sequential(path)).map_or((path, false), |parent| (parent, true))
     };
     let rows = ranked(paths.iter().filter(|(_, load)| load.requests() > 0.0).map(|(path, load)| (key(path), *load)));
-    rows.into_iter().map(|((path, is_family), load)| Row { path, is_family, load })
+    rows.into_iter().map(|((path, is_family), load)| (path, is_family, load))
 }
 
 #[cfg(test)]
@@ -141,7 +133,7 @@ mod tests {
     }
 
     fn rows<'a>(loads: impl Iterator<Item = (&'a str, Load)>) -> Vec<(&'a str, bool, f64)> {
-        grouped(loads).map(|it| (it.path, it.is_family, it.load.reads)).collect()
+        grouped(loads).map(|(path, is_group, load)| (path, is_group, load.reads)).collect()
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use ringkeeper_config::ensemble::size_warning;
 use ringkeeper_config::{Config, ConfigNotice, EffectiveSetting, NoticeLevel, Role};
-use serde_json::{Value, json};
+use ringkeeper_remote::console::Setting;
 
 use super::locked;
 
@@ -54,13 +54,14 @@ impl Effective {
         locked(&self.0).notices.iter().filter(|it| it.level == level).map(ToString::to_string).collect()
     }
 
-    pub(super) fn to_json(&self) -> Value {
+    pub(super) fn rows(&self) -> Vec<Setting> {
         let Settings { in_force, waiting, .. } = &*locked(&self.0);
-        let row = |it: &EffectiveSetting| {
-            json!({
-                "key": it.key, "value": it.served_value(), "origin": it.place.as_ref().map(ToString::to_string), "doc": it.doc,
-                "waits_for": waiting.iter().find(|(key, _)| *key == it.key).map(|(_, step)| step),
-            })
+        let row = |it: &EffectiveSetting| Setting {
+            key: it.key.clone(),
+            value: it.served_value().into_owned(),
+            origin: it.place.as_ref().map(ToString::to_string),
+            doc: it.doc,
+            waits_for: waiting.iter().find(|(key, _)| *key == it.key).map(|(_, step)| *step),
         };
         in_force.iter().map(row).collect()
     }

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::Query;
 use ringkeeper_machines::shard::{Shard, WatchInfo};
+use ringkeeper_remote::console::{Watcher, Watchers};
 use ringkeeper_state::watch::Mode;
 use ringkeeper_wire::base::{limits, path};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::user::User;
 use super::{Answer, compute};
@@ -32,15 +33,6 @@ impl WatcherQuery {
             || (mode == Mode::Recursive && path::is_below(self.path.as_bytes(), watched.as_bytes()))
             || (self.subtree && (is_deleted() || loses_a_child()))
     }
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Watcher {
-    session: String,
-    member: Option<String>,
-    host: String,
-    kinds: BTreeSet<String>,
-    watches: u32,
 }
 
 pub(super) fn kind(mode: Mode) -> &'static str {
@@ -99,10 +91,10 @@ pub(super) async fn of_all_members(user: User, Query(query): Query<WatcherQuery>
     let mut hosts = Vec::from_iter(hosts);
     hosts.sort_by_key(|(_, counts)| Reverse(*counts));
     let host = |(host, (sessions, watches))| json!({ "host": host, "sessions": sessions, "watches": watches });
-    Ok(Json(json!({
-        "watchers": all.rows[..all.rows.len().min(limits::CONSOLE_ROWS_MAX)],
-        "hosts": hosts.into_iter().take(limits::CONSOLE_ROWS_MAX).map(host).collect::<Value>(),
-        "total": all.rows.len(),
-        "missing": all.missing,
+    Ok(Json(json!(Watchers {
+        watchers: all.rows.iter().take(limits::CONSOLE_ROWS_MAX).cloned().collect(),
+        hosts: hosts.into_iter().take(limits::CONSOLE_ROWS_MAX).map(host).collect(),
+        total: all.rows.len(),
+        missing: all.missing.clone(),
     })))
 }

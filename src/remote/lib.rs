@@ -7,7 +7,7 @@
 //!   undialable.rs           voters that the leader cannot dial       stopping.rs  who may be stopped
 //!   findings.rs             what `status` and the console warn of
 //!
-//!   answers of the admin port: answers.rs, evidence.rs, placement.rs, refusals.rs, slow.rs
+//!   answers of the admin port: answers.rs, console.rs, evidence.rs, placement.rs, refusals.rs, slow.rs
 //! ```
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
@@ -15,6 +15,7 @@
 pub mod answers;
 mod args;
 pub mod codes;
+pub mod console;
 pub mod evidence;
 pub mod findings;
 pub mod http;

@@ -9,12 +9,12 @@ use std::sync::Mutex;
 
 use ringkeeper_client::{Answer, at_once};
 use ringkeeper_client::{Error, Options};
-use ringkeeper_remote::http::{Otherwise, Sender};
+use ringkeeper_remote::console::Health;
+use ringkeeper_remote::http::{self, Otherwise, Sender};
 use ringkeeper_remote::roll::{Roll, certificate_problems, client_address};
 use ringkeeper_remote::stopping::Obstacles;
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
-use serde_json::Value;
 
 use super::ask::{self, Srvr, in_parallel};
 use super::roll::{PORT_UNKNOWN, client_ports, forwarded_ports, has_exact_port};
@@ -58,7 +58,7 @@ pub(crate) struct Admin {
     pub address: AdminAddress,
     pub identity: Identity,
     /// The console's health page.
-    pub health: Result<Value, String>,
+    pub health: Result<Health, String>,
 }
 
 impl Admin {
@@ -68,7 +68,8 @@ impl Admin {
         // A port that reports no id and no client port has not shown whose it is.
         let is_known = identity.id.is_some() || identity.client_port.is_some();
         let sender = if is_known { Sender::User(Otherwise::Warn) } else { Sender::Anonymous };
-        let health = ask::get(sender, &long_timeout, address, "/api/health").map_err(|error| error.to_string());
+        let health = ask::get(sender, &long_timeout, address, "/api/health");
+        let health = health.and_then(|it| http::parse(&address.to_string(), it)).map_err(|error| error.to_string());
         Admin { address: address.clone(), identity: identity.clone(), health }
     }
 }

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::server_info::{HotPath, Partial, ServerInfo};
+use ringkeeper_remote::console::HotPath;
+
+use super::server_info::{Partial, ServerInfo};
 use crate::error::Outcome;
 
 const POLL_EVERY: Duration = Duration::from_secs(3);
@@ -63,7 +65,7 @@ impl PathRates {
     fn means(self) -> Partial<HotPath> {
         let rate = |count: f64| count / self.seconds;
         let mut items = Vec::from_iter(self.counts.into_iter().map(|((path, is_family), (reads, writes, bytes))| {
-            HotPath { path, is_family, reads: rate(reads), writes: rate(writes), bytes: rate(bytes) }
+            HotPath { path, is_family, reads: rate(reads), writes: rate(writes), bytes: rate(bytes), samples: 0.0 }
         }));
         sort_by_share(&mut items, |it| [Some(it.reads + it.writes), Some(it.bytes)]);
         items.truncate(PATHS_SHOWN_MAX);
@@ -88,7 +90,7 @@ mod tests {
 
     #[test]
     fn polls_count_by_their_duration_and_bytes_rank_too() {
-        let hot = |path: &str, reads, bytes| HotPath { path: path.into(), is_family: false, reads, writes: 0.0, bytes };
+        let hot = |path: &str, reads, bytes| HotPath { path: path.into(), reads, bytes, ..HotPath::default() };
         let mut rates = PathRates::default();
         rates.add(vec![hot("/busy", 40.0, 40.0)], 3.0);
         rates.add(vec![hot("/busy", 8.0, 8.0), hot("/large", 4.0, 4e6)], 1.0);

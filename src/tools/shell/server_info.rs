@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use ringkeeper_client::at_once;
 use ringkeeper_client::{Error, Options};
+use ringkeeper_remote::console::{Client, Clients, HotPath, Load, Missing, RecentActivity, Watcher, Watchers};
 use ringkeeper_remote::http;
 use ringkeeper_remote::roll::client_address;
 use ringkeeper_wire::base::PeerAddress;
 use ringkeeper_zab::View;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::ensemble::{AdminAddress, Ensemble, anonymous_options};
 use crate::error::Outcome;
@@ -23,38 +22,6 @@ use crate::output::note;
 use crate::znodes::context::Shell;
 use crate::znodes::paths::within;
 
-/// A client of the ensemble. `users` and `kinds` are empty if the data comes from four-letter words.
-#[derive(Clone, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct ClientInfo {
-    pub session: String,
-    pub member: Option<String>,
-    pub host: String,
-    pub port: u16,
-    pub users: Vec<String>,
-    /// When the client connected, in milliseconds since 1970.
-    pub since: i64,
-    /// The number of requests that the server has received from this client.
-    pub received: i64,
-    pub bytes: Option<i64>,
-    pub queued: i64,
-    pub latency_ms: f64,
-    pub last_op: String,
-    /// The kinds of the client's watches. Set only in the result of `watchers`.
-    pub kinds: Vec<String>,
-}
-
-/// The load on one path, per second.
-#[derive(Deserialize)]
-pub(super) struct HotPath {
-    pub path: String,
-    pub reads: f64,
-    pub writes: f64,
-    pub bytes: f64,
-    /// The load is that of znodes below `path`.
-    pub is_family: bool,
-}
-
 pub(super) struct Partial<T> {
     pub items: Vec<T>,
     /// The reasons why `items` may be incomplete.
@@ -62,6 +29,13 @@ pub(super) struct Partial<T> {
 }
 
 impl<T> Partial<T> {
+    /// A list from the console's API, which may be shorter than `total`.
+    fn listed(items: Vec<T>, name: &str, total: usize, missing: &[Missing]) -> Partial<T> {
+        let mut warnings = Vec::from_iter(missing.iter().map(|it| format!("member {}: {}", it.member, it.why)));
+        warnings.extend((total > items.len()).then(|| format!("the server lists {} of {total} {name}", items.len())));
+        Partial { items, warnings }
+    }
+
     /// Prints why the result may be incomplete, and returns the items.
     pub(super) fn report_warnings(self) -> Vec<T> {
         self.warnings.iter().for_each(|gap| note(&format!("Incomplete: {gap}.")));
@@ -170,25 +144,18 @@ impl ServerInfo {
         Some(Partial { items, warnings })
     }
 
-    /// Requests `target` from the console's API, and returns the array in the answer's field `list`.
-    fn get<T: DeserializeOwned>(&self, target: &str, list: &str) -> Outcome<Partial<T>> {
+    /// Requests `target` from the console's API.
+    fn get<T: DeserializeOwned>(&self, target: &str) -> Outcome<T> {
         let needed = || Kind::Other.because("this needs a ringkeeper server; name its admin port with --admin");
         let (options, admin) = self.console.as_ref().ok_or_else(needed)?;
-        let answer = http::request_logged_in(options, admin, "GET", target)?;
-        let items = Vec::<T>::deserialize(&answer[list])
-            .map_err(|error| Kind::Other.because(format!("{admin}{target}: {error}")))?;
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let missing = answer["missing"].as_array().into_iter().flatten();
-        let mut warnings: Vec<_> =
-            missing.map(|gap| format!("member {}: {}", text(&gap["member"]), text(&gap["why"]))).collect();
-        let total = answer["total"].as_u64().filter(|total| *total > items.len() as u64);
-        warnings.extend(total.map(|total| format!("the server lists {} of {total} {list}", items.len())));
-        Ok(Partial { items, warnings })
+        Ok(http::parse(admin, http::request_logged_in(options, admin, "GET", target)?)?)
     }
 
-    pub(super) fn clients(&self) -> Outcome<Partial<ClientInfo>> {
+    /// Four-letter words tell neither a client's users nor its bytes.
+    pub(super) fn clients(&self) -> Outcome<Partial<Client>> {
         if self.has_console() {
-            return self.get("/api/clients?current=true", "clients");
+            let Clients { clients, total, missing, .. } = self.get("/api/clients?current=true")?;
+            return Ok(Partial::listed(clients, "clients", total, &missing));
         }
         let read =
             |member: &PeerAddress, text: &str| text.lines().filter_map(|line| parse_cons_line(member, line)).collect();
@@ -196,7 +163,7 @@ impl ServerInfo {
     }
 
     /// Looks up the clients of `sessions`, by session id. Prints a remark if the information is incomplete.
-    pub(super) fn clients_of(&self, sessions: &[String]) -> BTreeMap<String, ClientInfo> {
+    pub(super) fn clients_of(&self, sessions: &[String]) -> BTreeMap<String, Client> {
         /// The console's client list has a size limit. Up to this many sessions that it lacks are queried individually.
         const SINGLE_LOOKUPS_MAX: usize = 20;
         let all = self
@@ -208,20 +175,22 @@ impl ServerInfo {
         for session in sessions.iter().take(SINGLE_LOOKUPS_MAX) {
             if !known.is_empty()
                 && !known.contains_key(session)
-                && let Ok(mut found) = self.get(&format!("/api/clients?session={session}"), "clients")
+                && let Ok(mut found) = self.get::<Clients>(&format!("/api/clients?session={session}"))
             {
-                known.extend(found.items.pop().map(|peer| (session.clone(), peer)));
+                known.extend(found.clients.pop().map(|peer| (session.clone(), peer)));
             }
         }
         known
     }
 
-    pub(super) fn watchers(&self, path: &str, scope: Scope) -> Outcome<Partial<ClientInfo>> {
+    pub(super) fn watchers(&self, path: &str, scope: Scope) -> Outcome<Partial<Watcher>> {
         let with_subtree = scope == Scope::Subtree;
         let path = self.options.server_path(path);
         if self.has_console() {
             let path: String = form_urlencoded::byte_serialize(path.as_bytes()).collect();
-            return self.get(&format!("/api/watchers?path={path}&subtree={with_subtree}&current=true"), "watchers");
+            let found: Watchers =
+                self.get(&format!("/api/watchers?path={path}&subtree={with_subtree}&current=true"))?;
+            return Ok(Partial::listed(found.watchers, "watchers", found.total, &found.missing));
         }
         let matches_path = |watched: &str| within(&path, watched).is_some_and(|below| with_subtree || below == "/");
         let found = self.gather("wchp", |_, text| parse_wchp(text, matches_path));
@@ -230,15 +199,17 @@ impl ServerInfo {
             "watches on children, and recursive watches on ancestors, need a ringkeeper server and --admin".to_owned(),
         );
         let mut known = self.clients_of(&sessions);
-        let items = sessions
-            .into_iter()
-            .map(|session| known.remove(&session).unwrap_or(ClientInfo { session, ..ClientInfo::default() }));
+        let items = sessions.into_iter().map(|session| {
+            let Client { member, host, .. } = known.remove(&session).unwrap_or_default();
+            Watcher { session, member, host, ..Watcher::default() }
+        });
         Ok(Partial { items: items.collect(), warnings })
     }
 
     pub(super) fn hot_paths(&self, seconds: Option<u32>) -> Outcome<Partial<HotPath>> {
         let query = seconds.map(|seconds| format!("&seconds={seconds}")).unwrap_or_default();
-        self.get(&format!("/api/activity?current=true{query}"), "hot")
+        let RecentActivity { hot, missing, .. } = self.get(&format!("/api/activity?current=true{query}"))?;
+        Ok(Partial::listed(hot, "paths", 0, &missing))
     }
 }
 
@@ -255,22 +226,25 @@ fn guess_console(options: &Options, server: &PeerAddress) -> Option<(Options, St
 
 /// Parses a line of `cons`, such as ` /10.0.0.7:41234[1](queued=0,recved=3,sid=0x1,...)`. ClickHouse Keeper omits the
 /// slash and the `[1]`, and pads session ids with zeros.
-fn parse_cons_line(member: &PeerAddress, line: &str) -> Option<ClientInfo> {
+fn parse_cons_line(member: &PeerAddress, line: &str) -> Option<Client> {
     let (address, figures) = line.trim().trim_start_matches('/').strip_suffix(')')?.split_once('(')?;
     let (host, port) = address.rsplit_once(':')?;
     let figures: BTreeMap<&str, &str> = figures.split(',').filter_map(|pair| pair.split_once('=')).collect();
     let figure = |name: &str| figures.get(name).copied().unwrap_or_default();
-    Some(ClientInfo {
+    Some(Client {
         session: session_id(figure("sid"))?,
         member: Some(member.to_string()),
         host: host.trim_matches(['[', ']']).to_owned(),
         port: port.split('[').next()?.parse().ok()?,
         since: figure("est").parse().unwrap_or_default(),
-        received: figure("recved").parse().unwrap_or_default(),
-        queued: figure("queued").parse().unwrap_or_default(),
+        load: Load {
+            received: figure("recved").parse().unwrap_or_default(),
+            queued: figure("queued").parse().unwrap_or_default(),
+            ..Load::default()
+        },
         latency_ms: figure("avglat").parse().unwrap_or_default(),
         last_op: figure("lop").to_owned(),
-        ..ClientInfo::default()
+        ..Client::default()
     })
 }
 

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use ringkeeper_client::field;
+use ringkeeper_remote::console::{Client, HotPath};
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 
 use super::path_rates::{PathRates, sort_by_share};
-use super::server_info::{ClientInfo, HotPath, Partial, ServerInfo};
+use super::server_info::{Partial, ServerInfo};
 use super::who;
 use crate::error::{CommandError, Outcome};
 use crate::failure::Kind;
@@ -103,7 +104,7 @@ impl RateMeter {
             View::Operations => self.operations(info),
             View::Clients => self.clients(info),
             View::Paths => self.paths.take(info).map(|Partial { items, warnings }| {
-                let row = |HotPath { path, reads, writes, bytes, is_family }| {
+                let row = |HotPath { path, reads, writes, bytes, is_family, .. }| {
                     let scope = Cell::text(if is_family { "children" } else { "znode" });
                     vec![Cell::Fraction(reads), Cell::Fraction(writes), Cell::text(path), size(Some(bytes)), scope]
                 };
@@ -163,11 +164,12 @@ impl RateMeter {
     fn clients(&mut self, info: &ServerInfo) -> Rows {
         let Partial { items, warnings } = info.clients()?;
         let mut rated = Vec::from_iter(items.into_iter().map(|peer| {
-            let bytes = self.rate(format!("{} bytes", peer.session), peer.bytes);
-            ([self.rate(peer.session.clone(), Some(peer.received)), bytes], peer)
+            let bytes =
+                self.rate(format!("{} bytes", peer.session), info.has_console().then_some(peer.load.bytes as i64));
+            ([self.rate(peer.session.clone(), Some(peer.load.received as i64)), bytes], peer)
         }));
         sort_by_share(&mut rated, |it| it.0);
-        let row = |([rate, bytes], peer): ([Option<f64>; 2], ClientInfo)| {
+        let row = |([rate, bytes], peer): ([Option<f64>; 2], Client)| {
             let [host, user, session, last] =
                 [&peer.host, &peer.users.join(","), &peer.session, &peer.last_op].map(|text| who::text_or_none(text));
             vec![
@@ -175,10 +177,10 @@ impl RateMeter {
                 user,
                 session,
                 fraction(rate),
-                Cell::Count(peer.queued),
+                Cell::Count(peer.load.queued as i64),
                 Cell::Fraction(peer.latency_ms),
                 last,
-                who::member(&peer),
+                who::member(peer.member.as_ref()),
                 size(bytes),
             ]
         };

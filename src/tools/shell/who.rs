@@ -1,11 +1,13 @@
 //! The shell commands that identify clients: `who`, `owner`, `watchers` and `whoami`.
 
 use ringkeeper_machines::admin::recipes::{self, Kind};
+use ringkeeper_remote::console::Watcher;
 use ringkeeper_wire::base::{WallMs, path};
 
-use super::server_info::{ClientInfo, Scope, ServerInfo};
+use super::server_info::{Scope, ServerInfo};
 use crate::error::{Explain, Outcome};
 use crate::failure::NEGATIVE_RESULT;
+use crate::operate::comma_separated;
 use crate::output::{Cell, Format, Style, note};
 use crate::znodes::context::Shell;
 use crate::znodes::walk::{Visit, Walk, WalkOptions};
@@ -15,8 +17,8 @@ pub(super) fn text_or_none(text: &str) -> Cell {
     if text.is_empty() { Cell::None } else { Cell::text(text) }
 }
 
-pub(super) fn member(peer: &ClientInfo) -> Cell {
-    peer.member.as_ref().map_or(Cell::None, Cell::text)
+pub(super) fn member(id: Option<&String>) -> Cell {
+    id.map_or(Cell::None, Cell::text)
 }
 
 /// Lists the owners of the ephemeral znodes at or directly below `path`. Their roles are inferred from the names that
@@ -81,7 +83,7 @@ pub(super) fn owner(shell: &Shell, path: &str) -> Outcome {
             text_or_none(&peer.host),
             Cell::Count(peer.port.into()),
             text_or_none(&peer.users.join(",")),
-            member(&peer),
+            member(peer.member.as_ref()),
             Cell::Time(WallMs(peer.since)),
         ]
     });
@@ -100,8 +102,9 @@ pub(super) fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome
         note(&format!("No watcher of {path} was found."));
         return Err(NEGATIVE_RESULT);
     }
-    let row = |peer: &ClientInfo| {
-        vec![Cell::text(&peer.session), text_or_none(&peer.host), member(peer), text_or_none(&peer.kinds.join(","))]
+    let row = |peer: &Watcher| {
+        let kinds = comma_separated(&peer.kinds);
+        vec![Cell::text(&peer.session), text_or_none(&peer.host), member(peer.member.as_ref()), text_or_none(&kinds)]
     };
     shell.out().table(&["session", "host", "member", "kinds"], &watchers.iter().map(row).collect::<Vec<_>>())
 }

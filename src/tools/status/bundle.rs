@@ -10,6 +10,7 @@ use std::path::Path;
 use ringkeeper_client::Options;
 use ringkeeper_client::{Answer, at_once};
 use ringkeeper_config::keys::Key;
+use ringkeeper_remote::console::{Health, HealthFinding, Setting};
 use ringkeeper_remote::http::{Otherwise, Sender};
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::WallMs;
@@ -147,22 +148,21 @@ fn part(options: &Options, server: &Server, &(name, target, word): &Part) -> Col
 
 /// Extracts the settings. The server hides secrets itself. This also hides the paths of password files, because people
 /// sometimes put the password there by mistake.
-fn settings(health: &Value) -> Value {
-    let setting = |it: &Value| {
-        let key = it["key"].as_str().unwrap_or_default();
+fn settings(health: &Health) -> Value {
+    let setting = |Setting { key, value, origin, .. }: &Setting| {
         let is_near_secret = ["password", "secret"].iter().any(|word| key.to_ascii_lowercase().contains(word));
         // A setting without an origin has its default value, which is not a secret.
-        let is_hidden = (Key::is_secret(key) || is_near_secret) && !it["origin"].is_null();
-        json!({ "key": key, "value": if is_hidden { json!("(hidden)") } else { it["value"].clone() }, "origin": it["origin"] })
+        let is_hidden = (Key::is_secret(key) || is_near_secret) && origin.is_some();
+        json!({ "key": key, "value": if is_hidden { "(hidden)" } else { value }, "origin": origin })
     };
-    health["settings"].as_array().into_iter().flatten().map(setting).collect()
+    health.settings.iter().map(setting).collect()
 }
 
 /// Extracts the health findings. Hides configuration warnings, which may quote a secret under a misspelt key.
-fn findings(health: &Value) -> Value {
-    let finding = |it: &Value| {
-        let detail = if it["topic"] == "configuration" { json!("(hidden)") } else { it["detail"].clone() };
-        json!({ "level": it["level"], "title": it["title"], "detail": detail })
+fn findings(health: &Health) -> Value {
+    let finding = |it: &HealthFinding| {
+        let detail = if it.topic == "configuration" { "(hidden)" } else { &it.detail };
+        json!({ "level": it.level, "title": it.title, "detail": detail })
     };
-    health["findings"].as_array().into_iter().flatten().map(finding).collect()
+    health.findings.iter().map(finding).collect()
 }

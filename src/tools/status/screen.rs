@@ -93,12 +93,12 @@ fn behind(roll: &Roll, id: ServerId) -> Option<i64> {
 /// The round-trip time between the leader and this member, from the leader's health page.
 fn round_trip_ms(observed: &Observed, id: ServerId) -> Option<f64> {
     let mut pages = observed.servers.iter().filter_map(|it| it.admin.as_ref().ok()?.health.as_ref().ok());
-    pages.find_map(|page| page["round_trips_ms"][id.to_string()].as_f64())
+    pages.find_map(|page| page.round_trips_ms.get(&id.to_string())?.as_f64())
 }
 
 fn priority(server: &Server) -> Option<u8> {
-    let settings = server.admin.as_ref().ok()?.health.as_ref().ok()?["settings"].as_array()?;
-    settings.iter().find(|it| it["key"] == "ringkeeper.leaderPriority")?["value"].as_str()?.parse().ok()
+    let settings = &server.admin.as_ref().ok()?.health.as_ref().ok()?.settings;
+    settings.iter().find(|it| it.key == "ringkeeper.leaderPriority")?.value.parse().ok()
 }
 
 fn rows(observed: &Observed) -> Vec<Row<'_>> {

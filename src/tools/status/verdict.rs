@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_client::Answer;
 use ringkeeper_client::Error;
+use ringkeeper_remote::console::{Health, HealthLevel};
 use ringkeeper_remote::findings::{self, Told};
 pub(super) use ringkeeper_remote::findings::{Finding, Level};
 use ringkeeper_remote::roll::Roll;
@@ -479,12 +480,10 @@ fn check_health(observed: &Observed, found: &mut Findings) {
     found.0.extend(unchecked);
 }
 
-fn report_health_page(server: &Server, health: &serde_json::Value, found: &mut Findings) {
-    for finding in health["findings"].as_array().into_iter().flatten() {
-        let text = |name: &str| finding[name].as_str().unwrap_or_default();
-        let level = if text("level") == "bad" { Level::Problem } else { Level::Warning };
-        match text("topic") {
-            _ if text("level") == "good" || finding["is_from_roll_call"] == true => {}
+fn report_health_page(server: &Server, health: &Health, found: &mut Findings) {
+    for finding in health.findings.iter().filter(|it| it.level != HealthLevel::Good && !it.is_from_roll_call) {
+        let level = if finding.level == HealthLevel::Bad { Level::Problem } else { Level::Warning };
+        match &*finding.topic {
             // Other functions in this file report these topics.
             "RingkeeperNoLeader"
             | "RingkeeperQuorumAtRisk"
@@ -507,7 +506,7 @@ fn report_health_page(server: &Server, health: &serde_json::Value, found: &mut F
                     );
                 }
             }
-            _ => found.add(level, Some(server), format!("{}: {}", text("title"), text("detail")), text("advice")),
+            _ => found.add(level, Some(server), format!("{}: {}", finding.title, finding.detail), &finding.advice),
         }
     }
 }

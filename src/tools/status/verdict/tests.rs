@@ -133,7 +133,8 @@ fn without_a_list_only_one_standalone_server_is_good() {
 fn only_a_bad_finding_of_a_console_degrades_and_its_text_stays_text() {
     for (level, condition) in [("warning", Condition::Good), ("bad", Condition::Degraded)] {
         let mut observed = ensemble("leader follower follower");
-        let health = Ok(json!({ "findings": [{ "level": level, "title": "Disk", "detail": "\x1b[2J\nGOOD" }] }));
+        let page = json!({ "findings": [{ "level": level, "title": "Disk", "detail": "\x1b[2J\nGOOD" }] });
+        let health = Ok(serde_json::from_value(page).unwrap());
         let server = &mut observed.servers[1];
         server.srvr.text = server.srvr.text.replace("abc", concat!("ringkeeper-", env!("CARGO_PKG_VERSION")));
         server.admin =
