@@ -31,6 +31,7 @@ pub mod status;
 pub mod super_user;
 mod table;
 mod text;
+mod ticks;
 pub mod tune;
 mod znodes;
 

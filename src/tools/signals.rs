@@ -4,7 +4,6 @@
 use std::ffi::c_int;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, LazyLock, Once};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 
 use crate::error::{CommandError, Outcome};
+use crate::ticks::with_ticks;
 
 /// The longest time between two checks for a signal.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -118,13 +118,5 @@ fn die_of(signal: c_int, unfinished_state: &str) {
 
 fn with_signal_handler<T>(mut on_signal: impl FnMut(c_int) + Send, work: impl FnOnce() -> T) -> T {
     let _signal_guard = SignalGuard::all();
-    std::thread::scope(|scope| {
-        let (_working, ended) = channel::<()>();
-        scope.spawn(move || {
-            while ended.recv_timeout(4 * POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                take().into_iter().for_each(&mut on_signal);
-            }
-        });
-        work()
-    })
+    with_ticks(4 * POLL_INTERVAL, &mut || take().into_iter().for_each(&mut on_signal), work)
 }

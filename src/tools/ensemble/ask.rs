@@ -1,5 +1,6 @@
 //! Single requests to a server. Each has a hard timeout, which holds even if the server or DNS hangs.
 
+use std::any::Any;
 use std::net::ToSocketAddrs;
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -24,6 +25,15 @@ pub(crate) fn with_hard_timeout<T: Send + 'static>(
     server: &PeerAddress,
     ask: impl FnOnce(&Options, &PeerAddress) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
+    let answer = on_new_thread(options, server, Box::new(|options, server| Ok(Box::new(ask(options, server)?))))?;
+    Ok(*answer.downcast().expect("`ask` has returned this type"))
+}
+
+type AnyAnswer = Result<Box<dyn Any + Send>, Error>;
+type AnyRequest = Box<dyn FnOnce(&Options, &PeerAddress) -> AnyAnswer + Send>;
+
+/// This is not generic, so that the code for a thread and a channel is compiled once, and not for each caller.
+fn on_new_thread(options: &Options, server: &PeerAddress, ask: AnyRequest) -> AnyAnswer {
     let ((sender, receiver), own) = (channel(), options.at(server));
     std::thread::Builder::new()
         .spawn(move || drop(sender.send(ask(&own, &own.servers[0]))))

@@ -41,7 +41,6 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 pub use detach::{DetachArgs, detach};
@@ -54,22 +53,15 @@ pub use rejoin::{RejoinArgs, rejoin};
 pub(crate) use ringkeeper_remote::findings::server_list;
 pub use slow::{SlowArgs, slow};
 
+use crate::ticks::with_ticks;
+
 /// The interval between progress messages.
 const PROGRESS: Duration = Duration::from_secs(2);
 
 /// Runs `work`. While it runs, prints `doing` and the elapsed time on standard error every few seconds.
 pub(crate) fn with_progress<T>(doing: &str, work: impl FnOnce() -> T) -> T {
     let began = Instant::now();
-    std::thread::scope(|scope| {
-        // The sender is dropped when `work` returns, which ends the thread's loop.
-        let (_working, ended) = channel::<()>();
-        scope.spawn(move || {
-            while ended.recv_timeout(PROGRESS) == Err(RecvTimeoutError::Timeout) {
-                errln!("{doing}: {} s", began.elapsed().as_secs());
-            }
-        });
-        work()
-    })
+    with_ticks(PROGRESS, &mut || errln!("{doing}: {} s", began.elapsed().as_secs()), work)
 }
 
 /// Asks at the terminal whether to go on. Without a terminal it fails, and names `--yes`.
