@@ -101,9 +101,9 @@ fn recognise_locks(
     }
     for (path, znodes) in by_parent {
         // An ephemeral may be an election by itself, such as Kafka's `/controller`.
-        locks.extend(znodes.iter().filter_map(|seat| {
-            let recipe = recipes::recognise_seat(seat.znode.path())?;
-            Some(Lock { path: seat.znode.path().to_owned(), recipe, znodes: vec![seat.clone()] })
+        locks.extend(znodes.iter().filter_map(|info| {
+            let recipe = recipes::recognise_leader_znode(info.znode.path())?;
+            Some(Lock { path: info.znode.path().to_owned(), recipe, znodes: vec![info.clone()] })
         }));
         locks.extend(recipes::recognise(&names(&znodes)).map(|recipe| Lock { path, recipe, znodes }));
     }

@@ -107,7 +107,7 @@ pub fn recognise(names: &[&str]) -> Option<Recipe> {
 }
 
 /// Recognises an election that a client wins by creating one well-known ephemeral, such as Kafka's `/controller`.
-pub fn recognise_seat(path: &str) -> Option<Recipe> {
+pub fn recognise_leader_znode(path: &str) -> Option<Recipe> {
     let (_, library) = LEADER_ZNODES.iter().find(|(end, _)| path.ends_with(end))?;
     let contenders = vec![Contender { index: 0, holds: true, is_reader: false }];
     Some(Recipe { library, kind: Kind::Election, contenders })

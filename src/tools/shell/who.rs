@@ -34,8 +34,8 @@ pub(super) fn who(shell: &Shell, path: &str) -> Outcome {
             note(&format!("Nobody: {path} is not ephemeral, and has no ephemeral children."));
             return Err(NEGATIVE_RESULT);
         }
-        // The path itself is ephemeral. It may be a seat, whose owner is the leader.
-        Some(0) => recipes::recognise_seat(&path),
+        // The path itself is ephemeral. It may be a leader znode, whose owner is the leader.
+        Some(0) => recipes::recognise_leader_znode(&path),
         Some(_) => recipes::recognise(&names),
     };
     let mut roles = Vec::new();

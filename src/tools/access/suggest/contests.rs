@@ -1,6 +1,6 @@
 //! Finds the *contests*: the locks and elections of the clients, and who contends in each.
 //!
-//! A contest is a queue of sequential znodes below one parent, or a *seat*: one ephemeral znode that every contender
+//! A contest is a queue of sequential znodes below one parent, or a single ephemeral znode that every contender
 //! tries to create. Libraries build elections from locks, so only names can tell the two apart. Whatever is not
 //! evidently an election counts as a lock.
 
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
 use ringkeeper_config::access::write::quoted;
-use ringkeeper_machines::admin::recipes::{Kind, recognise, recognise_seat, split_sequence_number};
+use ringkeeper_machines::admin::recipes::{Kind, recognise, recognise_leader_znode, split_sequence_number};
 use ringkeeper_state::access::Action;
 use ringkeeper_wire::base::{Id, path};
 
@@ -21,16 +21,16 @@ const LEADER_WORDS: [&str; 9] =
 #[derive(Default)]
 pub(super) struct Contest {
     pub is_election: bool,
-    is_seat: bool,
-    /// Some contenders have not tried the seat, and count only because they register where its holder does.
+    is_single_znode: bool,
+    /// Some contenders have not tried the znode, and count only because they register where its holder does.
     pub is_presumed: bool,
     pub contenders: BTreeSet<Id>,
-    /// Those who may be waiting for their turn, or may only want to know the winner. They look at the seat, or the
+    /// Those who may be waiting for their turn, or may only want to know the winner. They look at the znode, or the
     /// enforced rules have kept them from contending.
     pub onlookers: BTreeSet<Id>,
 }
 
-/// By the path of the queue's parent, or of the seat.
+/// By the path of the queue's parent, or of the single znode.
 pub(super) type Contests = BTreeMap<String, Contest>;
 
 /// Whether a name such as `leader_election` or `masterLock` says that a leader is elected, and names no application.
@@ -41,16 +41,16 @@ pub(super) fn is_leader_name(name: &str) -> bool {
     words.clone().next().is_some() && words.into_iter().all(|it| LEADER_WORDS.contains(&it))
 }
 
-pub(super) fn is_leader_seat(path: &str) -> bool {
-    recognise_seat(path).is_some() || is_leader_name(path::name(path))
+pub(super) fn is_leader_znode(path: &str) -> bool {
+    recognise_leader_znode(path).is_some() || is_leader_name(path::name(path))
 }
 
 pub(super) fn find(uses: &Uses) -> Contests {
     let mut contests = queues(uses);
-    for (path, seat) in seats(uses, &contests) {
-        // Any ephemeral with a fixed name could be a seat, but only if somebody else wants it.
-        if seat.contenders.len() + seat.onlookers.len() > 1 {
-            contests.entry(path).or_insert(Contest { is_seat: true, ..seat });
+    for (path, contest) in single_znodes(uses, &contests) {
+        // Any ephemeral with a fixed name could be a contest, but only if somebody else wants it.
+        if contest.contenders.len() + contest.onlookers.len() > 1 {
+            contests.entry(path).or_insert(Contest { is_single_znode: true, ..contest });
         }
     }
     contests.retain(|path, it| path != "/" && !it.contenders.is_empty());
@@ -59,7 +59,7 @@ pub(super) fn find(uses: &Uses) -> Contests {
 
 /// Sets `Use::is_contending`.
 pub(super) fn mark(contests: &Contests, by_identity: &mut BTreeMap<Id, Vec<Use>>) {
-    for (top, contest) in contests.iter().filter(|(_, it)| !it.is_seat || it.contenders.len() > 1) {
+    for (top, contest) in contests.iter().filter(|(_, it)| !it.is_single_znode || it.contenders.len() > 1) {
         for id in &contest.contenders {
             for it in by_identity.get_mut(id).into_iter().flatten() {
                 let is_entry = path::parent(&it.path) == Some(top) && is_generated(&it.path);
@@ -130,55 +130,56 @@ fn queues(uses: &Uses) -> Contests {
     contests
 }
 
-fn seats(uses: &Uses, queues: &Contests) -> Contests {
+fn single_znodes(uses: &Uses, queues: &Contests) -> Contests {
     let all_uses = || uses.by_identity.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it)));
-    let (mut seats, mut groups) = (Contests::new(), BTreeMap::<&str, BTreeSet<&Id>>::new());
+    let (mut contests, mut groups) = (Contests::new(), BTreeMap::<&str, BTreeSet<&Id>>::new());
     for (path, id) in &uses.ephemerals {
         if !is_generated(path) {
-            seats.entry(path.clone()).or_default().join(id, false);
+            contests.entry(path.clone()).or_default().join(id, false);
         }
         let parent = path::parent(path).filter(|it| !queues.contains_key(*it));
         parent.into_iter().for_each(|it| _ = groups.entry(it).or_default().insert(id));
     }
-    // A seat that is empty now is known only by its name.
+    // A leader znode that is absent now is known only by its name.
     let parents = BTreeSet::from_iter(all_uses().filter_map(|(_, it)| path::parent(&it.path)));
     for (_, it) in all_uses().filter(|(_, it)| it.action == Action::Create && !it.is_subtree) {
-        if is_leader_seat(&it.path) && !parents.contains(&*it.path) {
-            seats.entry(it.path.clone()).or_default();
+        if is_leader_znode(&it.path) && !parents.contains(&*it.path) {
+            contests.entry(it.path.clone()).or_default();
         }
     }
     let reads = all_uses().filter(|(_, it)| it.action == Action::Read).map(|(id, it)| (id, &*it.path));
     let reads = BTreeSet::from_iter(reads);
     for (id, it) in all_uses() {
-        let Some(seat) = seats.get_mut(&it.path) else { continue };
+        let Some(contest) = contests.get_mut(&it.path) else { continue };
         // A client that lists the parent reads the entries of a registry.
         let lists_parent = path::parent(&it.path).is_some_and(|parent| reads.contains(&(id, parent)));
         if it.action == Action::Create {
-            seat.join(id, it.was_enforced);
-        } else if (is_leader_seat(&it.path) || !lists_parent) && !seat.contenders.contains(id) {
-            seat.onlookers.insert(id.clone());
+            contest.join(id, it.was_enforced);
+        } else if (is_leader_znode(&it.path) || !lists_parent) && !contest.contenders.contains(id) {
+            contest.onlookers.insert(id.clone());
         }
     }
-    add_listers(&mut seats, uses, &groups);
-    for (path, seat) in seats.iter_mut().filter(|(path, _)| is_leader_seat(path)) {
-        seat.is_election = true;
-        // A standby may never try a seat that is taken. But it registers where the leader does, as in Patroni's `members`.
+    add_listers(&mut contests, uses, &groups);
+    for (path, contest) in contests.iter_mut().filter(|(path, _)| is_leader_znode(path)) {
+        contest.is_election = true;
+        // A standby may never try to create a leader znode that exists. But it registers where the leader does,
+        // as in Patroni's `members`.
         let parent = path::parent(path).unwrap_or("/");
         let nearby = groups.iter().filter(|(group, _)| **group != parent && is_at_or_below(group, parent));
-        let peers = nearby.map(|(_, ids)| ids).filter(|ids| seat.contenders.iter().any(|id| ids.contains(id)));
-        // Every application is near a top-level seat, so there the peer must also have looked at the seat.
-        let peers = peers.flatten().filter(|id| parent != "/" || seat.onlookers.contains(**id));
+        let peers = nearby.map(|(_, ids)| ids).filter(|ids| contest.contenders.iter().any(|id| ids.contains(id)));
+        // Every application is near a top-level znode, so there the peer must also have looked at it.
+        let peers = peers.flatten().filter(|id| parent != "/" || contest.onlookers.contains(**id));
         for id in Vec::from_iter(peers) {
-            seat.is_presumed |= !seat.contenders.contains(*id);
-            seat.join(id, false);
+            contest.is_presumed |= !contest.contenders.contains(*id);
+            contest.join(id, false);
         }
     }
-    seats
+    contests
 }
 
-/// A standby may wait for a seat by listing its parent. That counts unless the parent looks like a registry: it has
+/// A standby may wait for such a znode by listing its parent. That counts unless the parent looks like a registry: it has
 /// several clients' ephemerals, or no data of the holder. `groups` has the owners of the ephemerals in each parent.
-fn add_listers(seats: &mut Contests, uses: &Uses, groups: &BTreeMap<&str, BTreeSet<&Id>>) {
+fn add_listers(contests: &mut Contests, uses: &Uses, groups: &BTreeMap<&str, BTreeSet<&Id>>) {
     let (mut readers, mut with_data) = (BTreeMap::<&str, BTreeSet<&Id>>::new(), BTreeSet::new());
     for (id, it) in uses.by_identity.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it))) {
         if it.action == Action::Read {
@@ -187,12 +188,12 @@ fn add_listers(seats: &mut Contests, uses: &Uses, groups: &BTreeMap<&str, BTreeS
             with_data.extend(successors(path::parent(&it.path), |it| path::parent(it)).map(|it| (id, it)));
         }
     }
-    for (path, seat) in seats {
+    for (path, contest) in contests {
         let Some(parent) = path::parent(path).filter(|it| *it != "/") else { continue };
         let is_alone = groups.get(parent).is_some_and(|it| it.len() == 1);
-        if is_leader_seat(path) || is_alone && seat.contenders.iter().any(|id| with_data.contains(&(id, parent))) {
-            let listers = readers.get(parent).into_iter().flatten().filter(|id| !seat.contenders.contains(**id));
-            seat.onlookers.extend(listers.map(|id| (*id).clone()));
+        if is_leader_znode(path) || is_alone && contest.contenders.iter().any(|id| with_data.contains(&(id, parent))) {
+            let listers = readers.get(parent).into_iter().flatten().filter(|id| !contest.contenders.contains(**id));
+            contest.onlookers.extend(listers.map(|id| (*id).clone()));
         }
     }
 }

@@ -9,7 +9,7 @@ use std::iter::successors;
 
 use ringkeeper_wire::base::{Id, path};
 
-use super::contests::{Contest, Contests, is_leader_name, is_leader_seat};
+use super::contests::{Contest, Contests, is_leader_name, is_leader_znode};
 use super::subtrees::{Chooser, is_at_or_below};
 use super::uses::Use;
 
@@ -26,7 +26,7 @@ pub(super) struct Team<'a> {
 
 /// The innermost subtree that can be the whole application of an election. A name like `leader` is no application's.
 pub(super) fn surroundings(election: &str) -> &str {
-    let is_part = |it: &str| is_leader_name(path::name(it)) || it == election && is_leader_seat(it);
+    let is_part = |it: &str| is_leader_name(path::name(it)) || it == election && is_leader_znode(it);
     successors(Some(election), |it| path::parent(it))
         .find(|it| !is_part(it))
         .filter(|it| *it != "/")

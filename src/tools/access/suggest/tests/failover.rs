@@ -102,10 +102,10 @@ fn the_contenders_for_one_znode_share_it_and_more_only_if_it_elects_a_leader() {
         ("mutex", "/\n/ha/ns a=cdrwa\n/ha/ns/mutex a=cdrwa b=cdrwa"),
     ];
     for (name, summary) in expected {
-        let (mut member, [a, b], seat) = (Member::new(CLOSED, &["/ha/ns/state"]), pair(), format!("/ha/ns/{name}"));
-        member.connect(&a, &[&seat], &[]);
+        let (mut member, [a, b], znode) = (Member::new(CLOSED, &["/ha/ns/state"]), pair(), format!("/ha/ns/{name}"));
+        member.connect(&a, &[&znode], &[]);
         member.serve(&a, &[(SetData, "/ha/ns/state")]);
-        member.serve(&b, &[(Create, &seat)]);
+        member.serve(&b, &[(Create, &znode)]);
         assert_eq!(member.summary(), summary);
         assert_eq!(member.gaps().contains("one application?"), name == "mutex");
     }
@@ -177,27 +177,27 @@ fn a_rule_that_joins_the_users_of_one_registry_names_the_data_that_it_opens() {
 }
 
 #[test]
-fn registering_beside_a_leader_gives_its_seat_only_with_a_warning() {
+fn registering_beside_a_leader_gives_its_znode_only_with_a_warning() {
     for home in ["", "/app"] {
         let (mut member, [a, b]) = (Member::new(CLOSED, &[&format!("{home}/registry")]), pair());
-        let seat = format!("{home}/controller");
-        member.connect(&a, &[&seat, &format!("{home}/registry/7f3a9c21-aa")], &[]);
+        let znode = format!("{home}/controller");
+        member.connect(&a, &[&znode, &format!("{home}/registry/7f3a9c21-aa")], &[]);
         member.connect(&b, &[&format!("{home}/registry/7f3a9c21-bb")], &[]);
         if home.is_empty() {
             assert_eq!(member.summary(), "/\n/controller a=cdrwa\n/registry a=cdrwa b=cdrwa");
-            member.serve(&b, &[(Read, &seat)]);
+            member.serve(&b, &[(Read, &znode)]);
         }
         let text = member.suggest();
-        assert!(rules(&text).decide(&b.who(), Create, seat.as_bytes()).is_ok(), "{text}");
+        assert!(rules(&text).decide(&b.who(), Create, znode.as_bytes()).is_ok(), "{text}");
         assert!(text.contains(r#"too wide. "sasl:a", "sasl:b" register in the same place, and may all"#), "{text}");
     }
 }
 
 #[test]
-fn a_client_that_lists_the_parent_of_a_seat_is_asked_about_and_the_holder_keeps_its_rights() {
-    for (seat, reads) in [("/app/leader", &["/app"][..]), ("/app/active", &["/app", "/app/active"])] {
+fn a_client_that_lists_the_parent_of_a_leader_znode_is_asked_about_and_the_holder_keeps_its_rights() {
+    for (znode, reads) in [("/app/leader", &["/app"][..]), ("/app/active", &["/app", "/app/active"])] {
         let (mut member, [a, b]) = (Member::new(CLOSED, &["/app/state"]), pair());
-        member.connect(&a, &[seat], &[]);
+        member.connect(&a, &[znode], &[]);
         member.serve(&a, &[(SetData, "/app/state")]);
         member.connect(&b, &[], reads);
         assert!(member.gaps().contains(r#"Can "sasl:b" take over from "sasl:a"?"#), "{}", member.suggest());
