@@ -16,7 +16,7 @@ use crate::error::Outcome;
 use crate::failure::Kind;
 use crate::output::{Format, ask_unless_cancelled, note};
 use crate::text::{ago, plural};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::given::GivenConnection;
 
 #[derive(Clone, Copy)]
@@ -65,17 +65,17 @@ impl Commands {
 /// Prints the list, unless there is nothing to choose, and prompts for a number. Fails if a command that is not
 /// interactive has to choose, or if the user chooses nothing. `is_narrowed`: the user has named a session or a kind.
 pub(super) fn pick(
-    shell: &Shell,
+    context: &Context,
     found: &LastAccident,
     path: &str,
     is_narrowed: bool,
     commands: &Commands,
 ) -> Outcome<Choice> {
-    let is_json = shell.out().format == Format::Json;
-    let can_ask = !shell.flags.yes && !is_json && io::stdin().is_terminal();
+    let is_json = context.out().format == Format::Json;
+    let can_ask = !context.flags.yes && !is_json && io::stdin().is_terminal();
     // A person may also mean creations that are no candidates.
     let offers_creations = can_ask && io::stderr().is_terminal() && !is_narrowed && !found.creations.is_empty();
-    if found.choices.is_empty() && (!offers_creations || shell.flags.dry_run && found.accident.is_some()) {
+    if found.choices.is_empty() && (!offers_creations || context.flags.dry_run && found.accident.is_some()) {
         return Ok(Choice::Only);
     }
     note(&format!("The changes at or below {path}, newest first:"));
@@ -83,10 +83,10 @@ pub(super) fn pick(
     let creations = found.creations.iter().filter(|_| can_ask);
     for run in found.accident.iter().chain(&found.choices).chain(creations) {
         choices.push(Choice::Changes(run.selection));
-        let (last, top) = (&run.last, shell.options.client_path(&run.top));
+        let (last, top) = (&run.last, context.options.client_path(&run.top));
         let command = commands.undo(run.selection, top);
         match is_json {
-            true => shell.out().json(&json!({
+            true => context.out().json(&json!({
                 "choice": choices.len(), "time": last.time.0, "session": last.session.to_string(), "writer": last.writer,
                 "op": last.op, "path": top, "changes": run.changes, "command": command, "is_undone": run.is_undone,
                 "session_command": run.whole_session.map(|it| commands.undo(it.selection, path)),

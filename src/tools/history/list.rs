@@ -11,7 +11,7 @@ use crate::error::Outcome;
 use crate::failure::{Kind, NEGATIVE_RESULT};
 use crate::operate::records::utc;
 use crate::output::{Cell, Format, Style, note};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 
 /// How many changes one request asks for.
 const PAGE: usize = 1000;
@@ -50,13 +50,13 @@ pub struct HistoryArgs {
 /// Prints the changes, oldest first. Exits with code 1 if there are none.
 pub fn history(args: &HistoryArgs) -> Outcome {
     // The two flags are `--yes` and `--dry-run`, which a listing does not have.
-    args.place.run(false, false, |shell| list(shell, args))
+    args.place.run(false, false, |context| list(context, args))
 }
 
-fn list(shell: &Shell, args: &HistoryArgs) -> Outcome {
-    let path = shell.options.server_path(&shell.path(args.path.as_deref().unwrap_or("/"))?);
+fn list(context: &Context, args: &HistoryArgs) -> Outcome {
+    let path = context.options.server_path(&context.path(args.path.as_deref().unwrap_or("/"))?);
     let [since, until] = [&args.since, &args.until].map(|text| text.as_deref().map(moment).transpose());
-    let (since, until, source) = (since?, until?, Source::open(shell, args.place.data_dir.as_deref())?);
+    let (since, until, source) = (since?, until?, Source::open(context, args.place.data_dir.as_deref())?);
     let is_reversed = match (since, until) {
         (Some(Moment::Time(since)), Some(Moment::Time(until))) => since > until,
         (Some(Moment::Zxid(since)), Some(Moment::Zxid(until))) => since > until,
@@ -72,8 +72,8 @@ fn list(shell: &Shell, args: &HistoryArgs) -> Outcome {
     let has_more = all.has_more || all.changes.len() > wanted;
     all.changes.truncate(wanted);
     all.changes.reverse();
-    all.changes.iter_mut().for_each(|change| change.path = shell.options.client_path(&change.path).to_owned());
-    print(shell, &all.changes)?;
+    all.changes.iter_mut().for_each(|change| change.path = context.options.client_path(&change.path).to_owned());
+    print(context, &all.changes)?;
     print_caveats(&all.known);
     if all.changes.is_empty() {
         let from = all.known.from.map(|(zxid, time)| format!(" The history begins at {zxid} ({}).", utc(time)));
@@ -89,8 +89,8 @@ fn list(shell: &Shell, args: &HistoryArgs) -> Outcome {
     Ok(())
 }
 
-fn print(shell: &Shell, changes: &[Change]) -> Outcome {
-    let out = shell.out();
+fn print(context: &Context, changes: &[Change]) -> Outcome {
+    let out = context.out();
     if out.format == Format::Json {
         return changes.iter().try_for_each(|change| out.json(&serde_json::json!(change)));
     }

@@ -27,7 +27,7 @@ use super::source::{all_pages, unchanged, unreadable};
 use crate::ensemble::{AdminAddress, Ensemble, Identity, check_same_ensemble};
 use crate::error::{CommandError, Outcome};
 use crate::failure::Kind;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 
 pub(crate) struct Members {
     ensemble: Ensemble,
@@ -68,8 +68,8 @@ fn uncovered_ranges(known: &Known) -> Vec<Stretch> {
 }
 
 impl Members {
-    pub(crate) fn find(shell: &Shell) -> Outcome<Members> {
-        let ensemble = shell.ensemble().map_err(|why| no_admin_port(&why))?;
+    pub(crate) fn find(context: &Context) -> Outcome<Members> {
+        let ensemble = context.ensemble().map_err(|why| no_admin_port(&why))?;
         let (first, first_identity) = match (ensemble.identify_best(), &ensemble.named[..]) {
             (Ok((first, identity)), _) => (first, Some(identity)),
             (Err(_), [only]) => (only.clone(), None),

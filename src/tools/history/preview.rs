@@ -12,7 +12,7 @@ use ringkeeper_wire::base::OPEN_ACL;
 use crate::error::Outcome;
 use crate::output::{Cell, Format, Style, difference, note, print_difference};
 use crate::text::acl_list;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 
 /// Skipped znodes are grouped by the reason. If a reason is harmless, only this many of its paths are printed.
 const HARMLESS_SKIPS_SHOWN_MAX: usize = 5;
@@ -21,9 +21,9 @@ const HARMLESS_SKIPS_SHOWN_MAX: usize = 5;
 const SHOWN_MAX: usize = 1000;
 
 /// Prints the plan. `now` is a znode's current state, and `then` the state that will be restored.
-pub(super) fn show(shell: &Shell, plan: &Plan, is_dry_run: bool) -> Outcome {
+pub(super) fn show(context: &Context, plan: &Plan, is_dry_run: bool) -> Outcome {
     // A closed pipe ends a dry run, but must not prevent a real undo.
-    let out = shell.out().fails_on_closed_pipe(is_dry_run);
+    let out = context.out().fails_on_closed_pipe(is_dry_run);
     let shown = if is_dry_run || out.format == Format::Json { usize::MAX } else { SHOWN_MAX };
     for it in plan.differences.iter().take(shown) {
         let (word, style, lines) = match it {
@@ -35,12 +35,12 @@ pub(super) fn show(shell: &Shell, plan: &Plan, is_dry_run: bool) -> Outcome {
                 ("change", Style::Yellow, sets_value.then(|| value_diff(now, then)).into_iter().chain(lists).collect())
             }
         };
-        print_difference(out, (word, style), shell.options.client_path(it.path()), &lines.join("\n"))?;
+        print_difference(out, (word, style), context.options.client_path(it.path()), &lines.join("\n"))?;
     }
     if let more @ 1.. = plan.differences.len().saturating_sub(shown) {
         note(&format!("And {more} more; --dry-run shows all."));
     }
-    print_skipped(shell, plan.left_out.iter());
+    print_skipped(context, plan.left_out.iter());
     plan.warnings.iter().for_each(|warning| note(warning));
     if plan.differences.is_empty() {
         note("There is nothing to change.");
@@ -49,7 +49,7 @@ pub(super) fn show(shell: &Shell, plan: &Plan, is_dry_run: bool) -> Outcome {
 }
 
 /// Prints the skipped znodes. Omits those that `--overwrite` can restore, which the caller prints with that command.
-pub(super) fn print_skipped<'a>(shell: &Shell, left_out: impl Iterator<Item = (&'a String, &'a Reason)>) {
+pub(super) fn print_skipped<'a>(context: &Context, left_out: impl Iterator<Item = (&'a String, &'a Reason)>) {
     let mut by_reason = BTreeMap::<Reason, Vec<&str>>::new();
     left_out
         .filter(|(_, why)| !why.can_be_overwritten())
@@ -58,7 +58,7 @@ pub(super) fn print_skipped<'a>(shell: &Shell, left_out: impl Iterator<Item = (&
         // Name every path if this reason means that a persistent znode is not restored.
         let named = if why.leaves_a_gap() { paths.len() } else { HARMLESS_SKIPS_SHOWN_MAX };
         for path in paths.iter().take(named) {
-            note(&format!("Left out: {}: {}.", shell.options.client_path(path), why.text()));
+            note(&format!("Left out: {}: {}.", context.options.client_path(path), why.text()));
         }
         if paths.len() > named {
             note(&format!("Left out for the same reason: {} more.", paths.len() - named));

@@ -21,7 +21,7 @@ use crate::operate::comma_separated;
 use crate::output::note;
 use crate::text::plural;
 use crate::znodes::batch;
-use crate::znodes::context::{CommonFlags, Shell};
+use crate::znodes::context::{CommonFlags, Context};
 use crate::znodes::paths::within;
 use crate::znodes::walk::{Visit, Walk, WalkOptions};
 
@@ -42,8 +42,9 @@ pub(crate) fn restore_subtree(
     mut znodes: Vec<Znode>,
     RestoreFlags { yes, dry_run, only_missing }: RestoreFlags,
 ) -> Outcome {
-    let shell = Shell::with(ensemble.options.clone(), None, CommonFlags { output: None, json: false, yes, dry_run });
-    check_path(path).and_then(|()| Target::connect(&shell, path.to_owned())).and_then(|target| {
+    let context =
+        Context::with(ensemble.options.clone(), None, CommonFlags { output: None, json: false, yes, dry_run });
+    check_path(path).and_then(|()| Target::connect(&context, path.to_owned())).and_then(|target| {
         let target = Target { only_missing, ..target };
         let provenance = check_ensemble(&target.client, ensemble, is_server_named)?;
         note(&format!("Into {}:", target.name(provenance.as_ref())));
@@ -108,7 +109,7 @@ impl CurrentSubtree {
 
 /// The subtree to reset, and the session that writes to it.
 pub(super) struct Target<'a> {
-    pub shell: &'a Shell,
+    pub context: &'a Context,
     /// A session without a chroot, because the chroot znode itself may have been deleted.
     pub client: Rc<Client>,
     pub path: String,
@@ -118,13 +119,13 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub(super) fn connect(shell: &'a Shell, path: String) -> Outcome<Target<'a>> {
-        let client = Rc::new(Client::connect_in_order(&Options { chroot: String::new(), ..shell.options.clone() })?);
-        Ok(Target { shell, client, path, depth: None, only_missing: false })
+    pub(super) fn connect(context: &'a Context, path: String) -> Outcome<Target<'a>> {
+        let client = Rc::new(Client::connect_in_order(&Options { chroot: String::new(), ..context.options.clone() })?);
+        Ok(Target { context, client, path, depth: None, only_missing: false })
     }
 
     pub(super) fn name(&self, ensemble: Option<&Provenance>) -> String {
-        format!("{} at {}", ensemble.cloned().unwrap_or_default(), comma_separated(&self.shell.options.servers))
+        format!("{} at {}", ensemble.cloned().unwrap_or_default(), comma_separated(&self.context.options.servers))
     }
 
     pub(super) fn read(&self) -> Outcome<CurrentSubtree> {
@@ -186,20 +187,20 @@ impl<'a> Target<'a> {
                 past_state.znodes.iter().any(|it| it.path == parent)
             })?;
         }
-        preview::show(self.shell, &previewed, self.shell.flags.dry_run)?;
+        preview::show(self.context, &previewed, self.context.flags.dry_run)?;
         if !previewed.differences.is_empty() {
             let mut steps = apply::steps(&self.client, &previewed)?;
             let effect = format!("To do: {}, in {}.", previewed.summary(), plural(apply::count(&steps), "transaction"));
-            if self.shell.flags.dry_run {
+            if self.context.flags.dry_run {
                 note(&effect);
                 return Ok(previewed);
             }
             apply::check(&self.client, &previewed, &mut steps)?;
-            self.shell.confirm(|| effect)?;
+            self.context.confirm(|| effect)?;
             // Read the subtree again, and make sure that the plan is still the one that the user confirmed. The version
             // checks of the writes would miss a new child, a new ACL, and a znode that was deleted and created again.
             if !self.only_missing && plan(past_state, self.read()?.subtree()).fingerprint() != previewed.fingerprint() {
-                let path = self.shell.options.client_path(&self.path);
+                let path = self.context.options.client_path(&self.path);
                 let error = unchanged("RK8021", format!("{path} has changed since the difference was shown"));
                 return Err(Kind::Conflict.because(error.hint("run the command again, or add --only-missing")));
             }
@@ -216,7 +217,7 @@ impl<'a> Target<'a> {
     /// Fails unless every missing parent can be restored. Inventing a parent would mean giving it an open ACL.
     pub(super) fn check_parents(&self, missing: &[String], is_known: impl Fn(&str) -> bool) -> Outcome {
         for parent in missing {
-            if within(&self.shell.options.server_path("/"), parent).is_none() {
+            if within(&self.context.options.server_path("/"), parent).is_none() {
                 return Err(Kind::NoNode.because(format!(
                     "the parent {parent} is gone, and lies above the chroot in --server; remove the chroot, and \
                      give the path {}; nothing was changed",
@@ -228,7 +229,7 @@ impl<'a> Target<'a> {
                     "the parent {parent} is gone, and you may not read its history; create it first; nothing was changed"
                 )));
             }
-            let parent = self.shell.options.client_path(parent);
+            let parent = self.context.options.client_path(parent);
             note(&format!("The parent {parent} is gone, too. It comes back without its other children."));
         }
         Ok(())

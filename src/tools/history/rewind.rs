@@ -21,7 +21,7 @@ use crate::failure::Kind;
 use crate::operate::with_progress;
 use crate::output::note;
 use crate::text::{ago, plural};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::given::GivenConnection;
 
 #[derive(Clone, Debug, Args)]
@@ -87,9 +87,9 @@ impl UndoArgs {
         Commands::new(&self.connection, self.overwrite.as_ref(), self.only_missing, self.yes && !self.dry_run)
     }
 
-    fn force(&self, shell: &Shell) -> Outcome<Force> {
+    fn force(&self, context: &Context) -> Outcome<Force> {
         Ok(match &self.overwrite {
-            Some(Some(path)) => Force::Overwrite(Some(shell.options.server_path(&shell.path(path)?))),
+            Some(Some(path)) => Force::Overwrite(Some(context.options.server_path(&context.path(path)?))),
             Some(None) => Force::Overwrite(None),
             None if self.only_missing => Force::OnlyMissing,
             None => Force::Normal,
@@ -98,29 +98,31 @@ impl UndoArgs {
 }
 
 pub fn undo(args: &UndoArgs) -> Outcome {
-    args.place.run(args.yes, args.dry_run, |shell| rewind(shell, args))
+    args.place.run(args.yes, args.dry_run, |context| rewind(context, args))
 }
 
-fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
-    let (path, to) = (shell.options.server_path(&shell.path(&args.path)?), args.to.as_deref().map(moment).transpose()?);
+fn rewind(context: &Context, args: &UndoArgs) -> Outcome {
+    let (path, to) =
+        (context.options.server_path(&context.path(&args.path)?), args.to.as_deref().map(moment).transpose()?);
     check_path(&path)?;
-    let mut members = match Source::open(shell, args.place.data_dir.as_deref())? {
+    let mut members = match Source::open(context, args.place.data_dir.as_deref())? {
         Source::Members(members) => members,
-        files => return preview_only(shell, args, &files, &path, to),
+        files => return preview_only(context, args, &files, &path, to),
     };
-    let mut target = Target { only_missing: args.only_missing, ..Target::connect(shell, path)? };
+    let mut target = Target { only_missing: args.only_missing, ..Target::connect(context, path)? };
     // From now on, accept answers only from members that know this session, and so belong to its ensemble.
     members.writer = Some(target.client.clone());
     let commands = args.commands();
     let to = match to {
         Some(to) => to,
-        None => match find_accident(shell, args, &members, &target.path, &commands)? {
+        None => match find_accident(context, args, &members, &target.path, &commands)? {
             UndoScope::Subtree(zxid) => Moment::Zxid(zxid),
             UndoScope::Changes(accident) => {
                 check_path(&accident.top)?;
-                announce(shell, &accident);
+                announce(context, &accident);
                 target.path.clone_from(&accident.top);
-                return Undo::read(&members, target, accident.selection, args.force(shell)?, &commands)?.run(&accident);
+                return Undo::read(&members, target, accident.selection, args.force(context)?, &commands)?
+                    .run(&accident);
             }
         },
     };
@@ -157,7 +159,7 @@ fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
             past_state.znodes.extend(members.past(parent, Moment::Zxid(past_state.zxid), Some(0))?.znodes);
         }
     }
-    let finish = commands.reset(shell.options.client_path(&target.path), past_state.zxid);
+    let finish = commands.reset(context.options.client_path(&target.path), past_state.zxid);
     check_all_restored(&target.reset_to((&past_state).into(), &current_state, &finish)?)
 }
 
@@ -169,18 +171,18 @@ enum UndoScope {
 
 /// Asks the members, and the user if there are several candidates.
 fn find_accident(
-    shell: &Shell,
+    context: &Context,
     args: &UndoArgs,
     members: &Members,
     path: &str,
     commands: &Commands,
 ) -> Outcome<UndoScope> {
     let [since, until] = [&args.since, &args.until].map(|text| text.as_deref().map(moment).transpose());
-    let (session, op, shown) = (args.session, args.op(), shell.options.client_path(path));
+    let (session, op, shown) = (args.session, args.op(), context.options.client_path(path));
     let query = AccidentQuery { path: path.to_owned(), session, op, since: since?, until: until?, around: None };
     let found = with_progress(READING, || members.last_accident(&query))?;
     let is_narrowed = session.is_some() || op.is_some();
-    let accident = match choice::pick(shell, &found, shown, is_narrowed, commands)? {
+    let accident = match choice::pick(context, &found, shown, is_narrowed, commands)? {
         Choice::Only => found.accident,
         Choice::Subtree(zxid) => return Ok(UndoScope::Subtree(zxid)),
         Choice::Changes(Selection { session, op, after, through }) => {
@@ -200,8 +202,8 @@ fn find_accident(
     })
 }
 
-fn announce(shell: &Shell, accident @ Accident { last, first, top, changes, .. }: &Accident) {
-    let top = shell.options.client_path(top);
+fn announce(context: &Context, accident @ Accident { last, first, top, changes, .. }: &Accident) {
+    let top = context.options.client_path(top);
     let what = match *changes > 1 || accident.op() == Some(Op::Create) {
         true => format!("{} at or below {top}", accident.group().deed()),
         false if last.op == "delete" => format!("deleted {} at or below {top}", plural(*changes, "znode")),
@@ -210,14 +212,14 @@ fn announce(shell: &Shell, accident @ Accident { last, first, top, changes, .. }
     note(&format!("Session {} {what}, {}, from zxid {first} on.", last.session, ago(last.time)));
 }
 
-fn preview_only(shell: &Shell, args: &UndoArgs, files: &Source, path: &str, to: Option<Moment>) -> Outcome {
+fn preview_only(context: &Context, args: &UndoArgs, files: &Source, path: &str, to: Option<Moment>) -> Outcome {
     let past_state = files.past(path, Some(to.ok_or_else(|| Kind::Usage.because("--data-dir needs --to"))?), None)?;
     note(&format!("Back to {}:", point(&past_state)));
     print_caveats(&past_state.known);
     let current_state = files.past(path, None, None)?;
     check_exists_in_either(&args.path, &past_state, (&current_state).into())?;
     let plan = plan(&past_state, &current_state);
-    preview::show(shell, &if args.only_missing { plan.only_missing() } else { plan }, true)?;
+    preview::show(context, &if args.only_missing { plan.only_missing() } else { plan }, true)?;
     note("Nothing was changed: an undo is made only on a running ensemble, without --data-dir.");
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::failure::Kind;
 use crate::operate::records::utc;
 use crate::operate::with_progress;
 use crate::output::note;
-use crate::znodes::context::{CommonFlags, Shell};
+use crate::znodes::context::{CommonFlags, Context};
 
 pub(super) const READING: &str = "reading the history";
 /// A time may lie this far in the future, because this host's clock may be behind the leader's.
@@ -41,10 +41,10 @@ pub(super) struct Place {
 }
 
 impl Place {
-    pub(super) fn run(&self, yes: bool, dry_run: bool, command: impl FnOnce(&Shell) -> Outcome) -> Outcome {
+    pub(super) fn run(&self, yes: bool, dry_run: bool, command: impl FnOnce(&Context) -> Outcome) -> Outcome {
         let flags = CommonFlags { output: None, json: self.json, yes, dry_run };
         let options = self.ensemble.connect.options().map_err(|why| Kind::Usage.because(why))?;
-        command(&Shell::with(options, self.ensemble.admin.list.clone(), flags))
+        command(&Context::with(options, self.ensemble.admin.list.clone(), flags))
     }
 }
 
@@ -66,10 +66,10 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    pub(crate) fn open(shell: &Shell, data_dir: Option<&Path>) -> Outcome<Source> {
+    pub(crate) fn open(context: &Context, data_dir: Option<&Path>) -> Outcome<Source> {
         Ok(match data_dir {
             Some(path) => Backup::recognize(path).map_or_else(|| Source::Directory(path.to_owned()), Source::Backup),
-            None => Source::Members(Box::new(Members::find(shell)?)),
+            None => Source::Members(Box::new(Members::find(context)?)),
         })
     }
 

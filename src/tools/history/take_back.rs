@@ -99,11 +99,11 @@ impl<'a> Undo<'a> {
             let why = format!("{} was ephemeral, or did not exist before these changes", accident.last.path);
             return Err(unchanged("RK8023", CommandError::from(why).hint("choose other changes with --session")));
         }
-        let (shell, (mut plan, missing_parents)) = (self.target.shell, self.plan()?);
+        let (context, (mut plan, missing_parents)) = (self.target.context, self.plan()?);
         if !plan.differences.is_empty() {
             self.target.check_parents(&missing_parents, |parent| self.parents().any(|it| it == parent))?;
         }
-        preview::show(shell, &plan, shell.flags.dry_run)?;
+        preview::show(context, &plan, context.flags.dry_run)?;
         let mut reported = BTreeSet::new();
         self.print_overwrite_hints(&plan, &mut reported);
         if plan.differences.is_empty() {
@@ -111,18 +111,18 @@ impl<'a> Undo<'a> {
         }
         let count = apply::count(&apply::steps(&self.target.client, &plan)?);
         let effect = format!("To do: {}, in {}.", plan.summary(), plural(count, "transaction"));
-        if shell.flags.dry_run {
+        if context.flags.dry_run {
             note(&effect);
             return Ok(plan);
         }
-        shell.confirm(|| effect)?;
+        context.confirm(|| effect)?;
         // Plan again. Version checks would miss a znode that was deleted and recreated while the user was confirming.
-        if !shell.flags.yes && !plan.differences.iter().all(|it| matches!(it, Difference::Create(_))) {
+        if !context.flags.yes && !plan.differences.iter().all(|it| matches!(it, Difference::Create(_))) {
             plan = self.plan()?.0;
         }
         let mut steps = apply::steps(&self.target.client, &plan)?;
         apply::check(&self.target.client, &plan, &mut steps)?;
-        let finish = self.commands.undo(self.selection, shell.options.client_path(&self.target.path));
+        let finish = self.commands.undo(self.selection, context.options.client_path(&self.target.path));
         let done = batch::finishing(&finish, || self.write(plan, steps, &mut reported))?;
         note(&format!("Done: {}.", done.summary()));
         Ok(done)
@@ -153,7 +153,7 @@ impl<'a> Undo<'a> {
             plan = self.plan()?.0;
             steps = apply::steps(&self.target.client, &plan)?;
             let is_new = |(path, _): &(&String, _)| !done.left_out.contains_key(*path);
-            preview::print_skipped(self.target.shell, plan.left_out.iter().filter(is_new));
+            preview::print_skipped(self.target.context, plan.left_out.iter().filter(is_new));
         }
         Ok(done)
     }
@@ -161,7 +161,7 @@ impl<'a> Undo<'a> {
     /// Prints each skipped znode that `--overwrite` could restore, once, with the command for that.
     fn print_overwrite_hints(&self, plan: &Plan, reported: &mut BTreeSet<String>) {
         for (path, why) in &plan.left_out {
-            let shown = self.target.shell.options.client_path(path);
+            let shown = self.target.context.options.client_path(path);
             let command = self.old_values.of(path).and_then(|it| self.selection.overwrite(it, *why, shown));
             if let Some(command) = command.filter(|_| reported.insert(path.clone())) {
                 note(&format!(
@@ -176,7 +176,7 @@ impl<'a> Undo<'a> {
 
 /// The ancestors of the target that are gone or newer than `zxid`, the nearest first.
 fn replaced_parents<'a>(target: &'a Target<'_>, zxid: Zxid) -> impl Iterator<Item = &'a str> {
-    let root = target.shell.options.server_path("/");
+    let root = target.context.options.server_path("/");
     upwards(&target.path).skip(1).take_while(move |parent| {
         within(&root, parent).is_some()
             && !target.client.stat(parent, false).wait().is_ok_and(|stat| stat.czxid <= zxid)

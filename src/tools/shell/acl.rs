@@ -15,7 +15,7 @@ use crate::error::{CommandError, Explain, Outcome};
 use crate::failure::Kind;
 use crate::output::{Cell, note};
 use crate::text::{acl_list, plural};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::rights::with_rights;
 use crate::znodes::walk::{Visit, Walk, WalkOptions};
 use crate::znodes::{batch, preflight};
@@ -50,7 +50,7 @@ pub(crate) struct AclArgs {
     resume: bool,
 }
 
-pub(crate) fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
+pub(crate) fn acl(shell: &Context, args: &AclArgs) -> Outcome {
     let (path, client) = (shell.path(&args.path)?, shell.client()?);
     let visits: Vec<Visit> = if args.recursive {
         let mut walk =
@@ -90,7 +90,7 @@ fn is_sure_to_read(client: &Client, acl: &[Acl]) -> Outcome<bool> {
         || !others.is_empty() && with_rights(client, |rights| (rights.may)(&others, Perms::READ))?)
 }
 
-fn change(shell: &Shell, client: &Client, path: &str, args: &AclArgs, mut visits: Vec<Visit>) -> Outcome {
+fn change(shell: &Context, client: &Client, path: &str, args: &AclArgs, mut visits: Vec<Visit>) -> Outcome {
     exposure::check_own_password(client, &args.entries)?;
     if args.resume {
         let wanted = exposure::Wanted::new(client, &args.entries)?;

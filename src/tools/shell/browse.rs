@@ -14,7 +14,7 @@ use super::pattern::Pattern;
 use crate::error::{Explain, Outcome};
 use crate::failure::Kind;
 use crate::output::{Cell, Format, Output, Style, screen, start_progress};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::paths;
 use crate::znodes::walk::{Visit, Walk, WalkOptions, each_readable};
 use crate::{signals, text};
@@ -49,7 +49,7 @@ pub(crate) struct Ls {
 /// A child, and its stat if that was asked for and may be read.
 type Listed = (String, Option<Stat>);
 
-pub(super) fn ls(shell: &Shell, args: &Ls) -> Outcome {
+pub(super) fn ls(shell: &Context, args: &Ls) -> Outcome {
     let (path, out) = (shell.path(&args.path)?, shell.out());
     let mut listed =
         if args.when.is_past() { past_children(shell, &path, &args.when)? } else { children(shell, &path, args)? };
@@ -70,7 +70,7 @@ pub(super) fn ls(shell: &Shell, args: &Ls) -> Outcome {
 
 /// Lists the current children, sorted by name. With `--time` the limit is not applied here, because the caller must
 /// first sort all children by time.
-fn children(shell: &Shell, path: &str, args: &Ls) -> Outcome<Vec<Listed>> {
+fn children(shell: &Context, path: &str, args: &Ls) -> Outcome<Vec<Listed>> {
     let client = shell.client()?;
     // `has_pages` means that the server supports a protocol extension that lists children in pages.
     if client.stat(path, false).wait().about(path)?.num_children > UNPAGED_MAX
@@ -117,7 +117,7 @@ fn in_pages(client: &Client, path: &str, after: &str, limit: usize, details: Det
 }
 
 /// Lists the children at a past moment (`--at`). A child whose history is hidden from this user has no stat.
-fn past_children(shell: &Shell, parent: &str, when: &When) -> Outcome<Vec<Listed>> {
+fn past_children(shell: &Context, parent: &str, when: &When) -> Outcome<Vec<Listed>> {
     let former = when.read_existing(shell, parent, Some(1))?;
     let known = former.visits.iter().map(|it| (&it.path, Some(it.stat)));
     let all = known.chain(former.hidden.iter().map(|path| (path, None)));
@@ -189,7 +189,7 @@ pub(crate) struct Tree {
     when: When,
 }
 
-pub(super) fn tree(shell: &Shell, args: &Tree) -> Outcome {
+pub(super) fn tree(shell: &Context, args: &Tree) -> Outcome {
     let (root, out) = (shell.path(&args.path)?, shell.out());
     // Each ancestor adds to the indentation: a vertical line if more of its siblings follow. `indent_ends` has the length
     // that the indentation has below each of them.
@@ -240,7 +240,7 @@ pub(crate) struct Du {
     by_count: bool,
 }
 
-pub(super) fn du(shell: &Shell, args: &Du) -> Outcome {
+pub(super) fn du(shell: &Context, args: &Du) -> Outcome {
     let (root, client) = (shell.path(&args.path)?, shell.client()?);
     // `sums` has the bytes, znode count and path of each output row. `enclosing_rows` indexes the rows that contain
     // this znode.
@@ -327,7 +327,7 @@ impl Find {
     }
 }
 
-pub(super) fn find(shell: &Shell, args: &Find) -> Outcome {
+pub(super) fn find(shell: &Context, args: &Find) -> Outcome {
     let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
     Walk::new(&client, &root, WalkOptions { depth: args.depth, ..WalkOptions::default() }).each_readable(out, |visit| {
         if args.matches(&visit.path, &visit.stat) {

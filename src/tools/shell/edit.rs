@@ -14,9 +14,9 @@ use crate::failure::Kind;
 use crate::output::{difference, note};
 use crate::signals::SignalGuard;
 use crate::text::unique_name;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 
-pub(super) fn edit(shell: &Shell, path: &str) -> Outcome {
+pub(super) fn edit(shell: &Context, path: &str) -> Outcome {
     let path = shell.path(path)?;
     let node = shell.client()?.get(&path, false).wait().about(&path)?;
     if !shell.may_write([("set", path.as_str())])? {
@@ -52,7 +52,7 @@ fn run_editor(file: &Path) -> Outcome {
     }
 }
 
-fn save(shell: &Shell, path: &str, old: &Node, mut new: Vec<u8>) -> Outcome {
+fn save(shell: &Context, path: &str, old: &Node, mut new: Vec<u8>) -> Outcome {
     // Remove the final newline that editors add.
     new.pop_if(|last| *last == b'\n' && !old.bytes().ends_with(b"\n"));
     if new == old.bytes() {

@@ -9,7 +9,7 @@ use crate::error::Outcome;
 use crate::failure::{Kind, NEGATIVE_RESULT};
 use crate::output::{Cell, Format, Style, note};
 use crate::text;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::walk::{Walk, WalkOptions};
 
 #[derive(Debug, Args)]
@@ -41,7 +41,7 @@ fn unpacked(value: Vec<u8>, path: &str) -> Vec<u8> {
     }
 }
 
-pub(super) fn grep(shell: &Shell, args: &Grep) -> Outcome {
+pub(super) fn grep(shell: &Context, args: &Grep) -> Outcome {
     let pattern = Pattern::new(&args.pattern, args.fixed, args.ignore_case)
         .map_err(|error| Kind::Usage.because(format!("{}: {error}; -F searches plain text", args.pattern)))?;
     let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());

@@ -26,7 +26,7 @@ use crate::failure::Kind;
 use crate::output::{Cell, note};
 use crate::signals::{self, SignalGuard};
 use crate::text;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::{batch, paths};
 
 #[derive(Debug, Args)]
@@ -64,7 +64,7 @@ enum End {
     Lost(String),
 }
 
-pub(super) fn lock(shell: &Shell, args: &Lock) -> Outcome {
+pub(super) fn lock(shell: &Context, args: &Lock) -> Outcome {
     let path = shell.path(&args.claim.path)?;
     if !shell.may_write([("lock", path.as_str())])? {
         return Ok(());
@@ -79,7 +79,7 @@ pub(super) fn lock(shell: &Shell, args: &Lock) -> Outcome {
     }
 }
 
-pub(super) fn elect(shell: &Shell, claim: &Claim) -> Outcome {
+pub(super) fn elect(shell: &Context, claim: &Claim) -> Outcome {
     let path = shell.path(&claim.path)?;
     if !shell.may_write([("elect", path.as_str())])? {
         return Ok(());

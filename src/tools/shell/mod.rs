@@ -60,7 +60,7 @@ use ringkeeper_client::Options;
 
 use crate::error::Outcome;
 use crate::failure::Kind;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 pub use job::run_as_guard;
 pub use zkcli_hints::with_zkcli_hint;
 
@@ -77,13 +77,13 @@ pub fn run(args: ShellArgs) -> ExitCode {
     ExitCode::from(outcome.map_or_else(|failure| failure.report(form), |()| 0))
 }
 
-fn open(args: &ShellArgs) -> Outcome<Shell> {
+fn open(args: &ShellArgs) -> Outcome<Context> {
     if args.connect.server.starts_with('/') {
         return Err(Kind::Usage.because("-s names the servers here; `stat PATH` prints what zkCli.sh's -s does"));
     }
     let options = args.connect.options().map_err(|why| Kind::Usage.because(why))?;
     let options = Options { accepts_read_only: args.read_only, ..options };
-    Ok(Shell { given: args.given.clone(), ..Shell::with(options, args.admin.list.clone(), args.flags) })
+    Ok(Context { given: args.given.clone(), ..Context::with(options, args.admin.list.clone(), args.flags) })
 }
 
 /// Does the work of Apache's script, if the binary was called by the name of one.
@@ -103,7 +103,7 @@ pub fn run_as_script_in(config_dir: impl FnOnce() -> Option<PathBuf>) -> Option<
     Some(script(installation, words))
 }
 
-fn execute(shell: &Shell, command: Command) -> Outcome {
+fn execute(shell: &Context, command: Command) -> Outcome {
     match command {
         Command::Ls(args) => browse::ls(shell, &args),
         Command::Tree(args) => browse::tree(shell, &args),

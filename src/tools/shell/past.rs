@@ -9,7 +9,7 @@ use ringkeeper_wire::base::path::depth_first;
 use crate::error::{CommandError, Outcome};
 use crate::failure::Kind;
 use crate::history::source::{Source, moment, point, print_caveats};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::paths::within;
 use crate::znodes::walk::Visit;
 
@@ -38,7 +38,7 @@ impl When {
         self.at.is_some() || self.data_dir.is_some()
     }
 
-    pub(crate) fn read(&self, shell: &Shell, root: &str, depth: Option<usize>) -> Outcome<PastSubtree> {
+    pub(crate) fn read(&self, shell: &Context, root: &str, depth: Option<usize>) -> Outcome<PastSubtree> {
         let (at, top) = (self.at.as_deref().map(moment).transpose()?, shell.options.server_path(root));
         let past = Source::open(shell, self.data_dir.as_deref())?.past(&top, at, depth)?;
         print_caveats(&past.known);
@@ -73,7 +73,7 @@ impl When {
     }
 
     /// Fails if the root did not exist.
-    pub(crate) fn read_existing(&self, shell: &Shell, root: &str, depth: Option<usize>) -> Outcome<PastSubtree> {
+    pub(crate) fn read_existing(&self, shell: &Context, root: &str, depth: Option<usize>) -> Outcome<PastSubtree> {
         match self.read(shell, root, depth)? {
             PastSubtree { visits, point, .. } if visits.is_empty() => {
                 Err(Kind::NoNode.because(format!("{root}: no such znode at {point}")))
@@ -82,7 +82,7 @@ impl When {
         }
     }
 
-    pub(crate) fn znode(&self, shell: &Shell, path: &str) -> Outcome<Visit> {
+    pub(crate) fn znode(&self, shell: &Context, path: &str) -> Outcome<Visit> {
         Ok(self.read_existing(shell, path, Some(0))?.visits.swap_remove(0))
     }
 }

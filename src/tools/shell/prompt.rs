@@ -21,7 +21,7 @@ use crate::failure::Kind;
 use crate::output::{Cell, Output, Style, has_lost_reader, note};
 use crate::signals::{self, SignalGuard};
 use crate::text::sanitize;
-use crate::znodes::context::{CommonFlags, Shell};
+use crate::znodes::context::{CommonFlags, Context};
 
 #[derive(Parser)]
 #[command(name = "", no_binary_name = true, about = None, override_usage = "COMMAND [OPTIONS] [ARGUMENTS]")]
@@ -92,7 +92,7 @@ fn parse(text: &str, form: Form) -> Outcome<Option<PromptLine>> {
 
 /// Executes one line. `shell_flags` has the flags of the whole shell, to which the line can add. Returns `Break` for
 /// `exit`.
-fn perform(shell: &mut Shell, line: Option<PromptLine>, shell_flags: CommonFlags) -> Outcome<ControlFlow<()>> {
+fn perform(shell: &mut Context, line: Option<PromptLine>, shell_flags: CommonFlags) -> Outcome<ControlFlow<()>> {
     let Some(PromptLine { action, flags }) = line else { return Ok(ControlFlow::Continue(())) };
     shell.flags = flags.over(shell_flags);
     match action {
@@ -120,7 +120,7 @@ fn perform(shell: &mut Shell, line: Option<PromptLine>, shell_flags: CommonFlags
 }
 
 /// Replaces the session. Keeps the old session if connecting fails.
-fn replace_session(shell: &mut Shell, options: Options) -> Outcome {
+fn replace_session(shell: &mut Context, options: Options) -> Outcome {
     shell.session.replace(Some(Rc::new(Client::connect_in_order(&options)?)));
     shell.options = options;
     Ok(())
@@ -171,7 +171,7 @@ impl BufRead for SharedInput {
 const UNREAD_RESULTS_MAX: usize = 100;
 
 /// Stops at the first command that fails.
-pub(super) fn read_script(shell: &mut Shell) -> Outcome {
+pub(super) fn read_script(shell: &mut Context) -> Outcome {
     shell.is_script = true;
     let (shell_flags, mut unread) = (shell.flags, 0);
     let is_file = fs::metadata("/dev/stdin").is_ok_and(|it| it.is_file());
@@ -194,7 +194,7 @@ pub(super) fn read_script(shell: &mut Shell) -> Outcome {
     Ok(())
 }
 
-pub(super) fn run_interactive(shell: &mut Shell) -> Outcome {
+pub(super) fn run_interactive(shell: &mut Context) -> Outcome {
     shell.is_interactive = true;
     print_banner(&*shell.client()?);
     let (shell_flags, mut grammar, mut editor) = (shell.flags, PromptLine::command(), complete::editor()?);
@@ -273,7 +273,7 @@ fn print_banner(client: &Client) {
 }
 
 /// Returns the prompt twice, as rustyline needs it: as plain text, and with colours.
-fn prompt(shell: &Shell) -> (String, String) {
+fn prompt(shell: &Context) -> (String, String) {
     let status = shell.session.borrow().as_ref().map(|client| client.status()).unwrap_or_default();
     let (style, state) = match status.state {
         State::Connected if shell.options.accepts_read_only => (Style::Yellow, " (read-only)"),

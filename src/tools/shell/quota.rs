@@ -13,7 +13,7 @@ use crate::error::{Explain, Outcome};
 use crate::failure::Kind;
 use crate::output::{Cell, note};
 use crate::text;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::quota::{Figures, KEYS, LIMITS, NO_USAGE, Stored, USAGE, figures, limited_around, read_around};
 use crate::znodes::{batch, paths};
 
@@ -45,7 +45,7 @@ pub(crate) enum Quota {
     Rm { path: String },
 }
 
-pub(super) fn quota(shell: &Shell, command: &Quota) -> Outcome {
+pub(super) fn quota(shell: &Context, command: &Quota) -> Outcome {
     if !shell.options.chroot.is_empty() {
         return Err(Kind::Usage.because(format!("quotas are kept in {QUOTA}; remove the chroot from --server")));
     }
@@ -58,7 +58,7 @@ pub(super) fn quota(shell: &Shell, command: &Quota) -> Outcome {
     }
 }
 
-fn list(shell: &Shell, path: &str) -> Outcome {
+fn list(shell: &Context, path: &str) -> Outcome {
     let mut rows = Vec::new();
     for Stored { path, limits, usage } in read_around(&*shell.client()?, path)? {
         if limits.is_none() {
@@ -80,7 +80,7 @@ fn list(shell: &Shell, path: &str) -> Outcome {
 }
 
 /// `wanted` has the limits for znodes and for bytes.
-fn set(shell: &Shell, path: &str, wanted: [Option<i64>; 2], is_soft: bool) -> Outcome {
+fn set(shell: &Context, path: &str, wanted: [Option<i64>; 2], is_soft: bool) -> Outcome {
     if path == "/" || paths::within(path::ZOOKEEPER, path).is_some() {
         return Err(Kind::Usage.because(format!("{path} cannot have a quota; name an application's znode")));
     }
@@ -117,7 +117,7 @@ fn set(shell: &Shell, path: &str, wanted: [Option<i64>; 2], is_soft: bool) -> Ou
 
 /// Fails if a server is known not to enforce hard limits. The leader enforces them, and any voter may become the
 /// leader. Returns whether all voters are known to enforce them.
-fn check_enforced(shell: &Shell) -> Outcome<bool> {
+fn check_enforced(shell: &Context) -> Outcome<bool> {
     let (mut is_sure, mut has_leader) = (true, false);
     for (server, answer) in ServerInfo::find(shell).ask_all("srvr") {
         let answer = answer.unwrap_or_default();
@@ -138,7 +138,7 @@ fn check_enforced(shell: &Shell) -> Outcome<bool> {
     Ok(is_sure && has_leader)
 }
 
-fn remove(shell: &Shell, path: &str) -> Outcome {
+fn remove(shell: &Context, path: &str) -> Outcome {
     let (client, top) = (shell.client()?, paths::join(QUOTA, path));
     if client.stat(&format!("{top}{LIMITS}"), false).found().about(path)?.is_none() {
         return Err(Kind::NoNode.because(format!("{path} has no quota; `quota list` shows the quotas")));

@@ -11,7 +11,7 @@ use super::server_info::{Scope, ServerInfo};
 use crate::error::{Explain, Outcome};
 use crate::failure::Kind;
 use crate::text::{self, plural};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::walk::{Walk, WalkOptions};
 use crate::znodes::{batch, paths, preflight};
 
@@ -33,7 +33,7 @@ pub(crate) struct Rm {
     if_version: Option<i32>,
 }
 
-pub(super) fn rm(shell: &Shell, args: &Rm) -> Outcome {
+pub(super) fn rm(shell: &Context, args: &Rm) -> Outcome {
     let roots: Vec<String> = args.paths.iter().map(|path| shell.path(path)).collect::<Outcome<_>>()?;
     if args.recursive {
         return remove_trees(shell, &roots, args);
@@ -50,7 +50,7 @@ pub(super) fn rm(shell: &Shell, args: &Rm) -> Outcome {
     Ok(())
 }
 
-fn remove_trees(shell: &Shell, roots: &[String], args: &Rm) -> Outcome {
+fn remove_trees(shell: &Context, roots: &[String], args: &Rm) -> Outcome {
     // Refuse the root, and any subtree that contains `/zookeeper/quota`.
     let is_kept =
         |root: &&String| *root == "/" || paths::within(&shell.options.server_path(root), path::QUOTA).is_some();
@@ -127,7 +127,7 @@ fn remove_atomically(client: &Client, root: &str, count: usize) -> Outcome {
 }
 
 /// Describes the effect of deleting a subtree.
-fn describe_deletion(shell: &Shell, root: &str, stats: &[Stat]) -> String {
+fn describe_deletion(shell: &Context, root: &str, stats: &[Stat]) -> String {
     let size = text::size(stats.iter().map(|stat| i64::from(stat.data_length)).sum());
     let ephemeral = stats.iter().filter(|stat| stat.ephemeral_owner.0 != 0).count();
     let mut text = format!(

@@ -19,7 +19,7 @@ use crate::ensemble::{AdminAddress, Ensemble, anonymous_options};
 use crate::error::Outcome;
 use crate::failure::Kind;
 use crate::output::note;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::paths::within;
 
 pub(super) struct Partial<T> {
@@ -62,7 +62,7 @@ pub(super) struct ServerInfo {
 impl ServerInfo {
     /// Finds the members and an admin port. It uses the shell's session if one can be opened. Otherwise it goes by
     /// `--server` alone, because `top` must work without a quorum.
-    pub(super) fn find(shell: &Shell) -> ServerInfo {
+    pub(super) fn find(shell: &Context) -> ServerInfo {
         let options = Options {
             connect_timeout: shell.options.connect_timeout.min(Duration::from_secs(5)),
             ..shell.options.clone()

@@ -9,7 +9,7 @@ use crate::error::{Explain, Outcome};
 use crate::failure::Kind;
 use crate::output::{Cell, Format, note};
 use crate::text::{self, as_text, sanitize};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 
 pub(super) const UNPACKED_BYTES_MAX: usize = 64 << 20;
 
@@ -30,7 +30,7 @@ pub(crate) struct Cat {
     when: When,
 }
 
-pub(crate) fn cat(shell: &Shell, args: &Cat) -> Outcome {
+pub(crate) fn cat(shell: &Context, args: &Cat) -> Outcome {
     let out = shell.out();
     for path in &args.paths {
         let path = shell.path(path)?;
@@ -95,7 +95,7 @@ fn gunzip(packed: &[u8]) -> Outcome<Vec<u8>> {
     bytes.ok_or_else(|| Kind::Other.because("it unpacks to more than 64 MiB; pipe it into gunzip"))
 }
 
-pub(crate) fn stat(shell: &Shell, path: &str, when: &When) -> Outcome {
+pub(crate) fn stat(shell: &Context, path: &str, when: &When) -> Outcome {
     let path = shell.path(path)?;
     let stat = match when.is_past() {
         true => when.znode(shell, &path)?.stat,

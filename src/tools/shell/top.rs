@@ -17,7 +17,7 @@ use crate::failure::Kind;
 use crate::output::{Cell, Format, Output, Style, note, screen};
 use crate::signals::{self, POLL_INTERVAL, SignalGuard};
 use crate::text;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 
 #[derive(Debug, Args)]
 pub(crate) struct Top {
@@ -209,7 +209,7 @@ pub(super) fn product(answer: &str) -> String {
     format!("{name} {}", version.split(['-', ',']).next().unwrap_or(version))
 }
 
-pub(super) fn top(shell: &Shell, args: &Top) -> Outcome {
+pub(super) fn top(shell: &Context, args: &Top) -> Outcome {
     let (info, mut meter, out) = (ServerInfo::find(shell), RateMeter::default(), shell.out());
     let interval = args.interval.max(Duration::from_millis(100));
     let _signal_guard = SignalGuard::all();
@@ -316,7 +316,7 @@ impl Drop for Screen {
 }
 
 /// Sends the word to the session's server. Without a session, uses the first address in `--server`.
-pub(super) fn word(shell: &Shell, word: &str) -> Outcome {
+pub(super) fn word(shell: &Context, word: &str) -> Outcome {
     if word.len() != 4 || !word.bytes().all(|byte| byte.is_ascii_lowercase()) {
         return Err(Kind::Usage.because("a four-letter word must have four lowercase letters, such as srvr"));
     }

@@ -12,7 +12,7 @@ use crate::error::{Explain, Outcome};
 use crate::failure::Kind;
 use crate::output::{Cell, note};
 use crate::signals;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 
 #[derive(Parser)]
 #[command(multicall = true, disable_help_subcommand = true)]
@@ -31,7 +31,7 @@ enum Operation {
     },
 }
 
-pub(super) fn txn(shell: &Shell, mut lines: Vec<String>) -> Outcome {
+pub(super) fn txn(shell: &Context, mut lines: Vec<String>) -> Outcome {
     if lines.is_empty() {
         if io::stdin().is_terminal() {
             note("One operation on each line: create, set, rm, check. Ctrl-D commits them.");
@@ -77,7 +77,7 @@ fn describe(change: &Change) -> (&str, &str) {
     (verb, change.path())
 }
 
-fn parse(shell: &Shell, line: &str) -> Outcome<Option<Change>> {
+fn parse(shell: &Context, line: &str) -> Outcome<Option<Change>> {
     let words = prompt::split(line)?;
     if words.is_empty() {
         return Ok(None);

@@ -18,7 +18,7 @@ use crate::error::{Explain, Outcome};
 use crate::failure::Kind;
 use crate::output::{Cell, Format, Style, note};
 use crate::signals::{self, POLL_INTERVAL, SignalGuard};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 
 /// The most events that are queued for a slow reader. Further events are dropped, and reported as a `gap`.
 const BACKLOG: usize = 16_384;
@@ -88,7 +88,7 @@ struct Feed {
 }
 
 impl Feed {
-    fn open(shell: &Shell, subject: &Subject) -> Outcome<Feed> {
+    fn open(shell: &Context, subject: &Subject) -> Outcome<Feed> {
         let (path, client) = (shell.path(&subject.path)?, Client::connect_in_order(&shell.options)?);
         let feed = Feed { events: Events::of(&client), client, path, is_recursive: subject.recursive };
         feed.set_watches()?;
@@ -142,7 +142,7 @@ impl Feed {
     }
 }
 
-fn print(shell: &Shell, event: &str, path: &str, value: Option<Cell>) -> Outcome {
+fn print(shell: &Context, event: &str, path: &str, value: Option<Cell>) -> Outcome {
     // A watch has no end of its own, so a closed pipe ends it even in a script.
     let (out, now) = (shell.out().fails_on_closed_pipe(true), ringkeeper_sys::clock::now().wall);
     let time = if out.format == Format::Table {
@@ -160,7 +160,7 @@ fn print(shell: &Shell, event: &str, path: &str, value: Option<Cell>) -> Outcome
     out.row(&["time", "event", "path", "value"], &row)
 }
 
-pub(super) fn watch(shell: &Shell, args: &Watch) -> Outcome {
+pub(super) fn watch(shell: &Context, args: &Watch) -> Outcome {
     let _signal_guard = SignalGuard::all();
     let mut feed = Feed::open(shell, &args.subject)?;
     for number in 0..args.subject.count.unwrap_or(u64::MAX) {
@@ -181,7 +181,7 @@ pub(super) fn watch(shell: &Shell, args: &Watch) -> Outcome {
     Ok(())
 }
 
-pub(super) fn tail(shell: &Shell, args: &Subject) -> Outcome {
+pub(super) fn tail(shell: &Context, args: &Subject) -> Outcome {
     let _signal_guard = SignalGuard::all();
     let mut feed = Feed::open(shell, args)?;
     let (mut first, mut remaining) = (Some(("start", feed.path.clone())), args.count.unwrap_or(u64::MAX));

@@ -9,7 +9,7 @@ use crate::error::{Explain, Outcome};
 use crate::failure::NEGATIVE_RESULT;
 use crate::operate::comma_separated;
 use crate::output::{Cell, Format, Style, note};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::walk::{Visit, Walk, WalkOptions};
 
 /// A table cell for `text`. An empty text means that the value is unknown.
@@ -23,7 +23,7 @@ pub(super) fn member(id: Option<&String>) -> Cell {
 
 /// Lists the owners of the ephemeral znodes at or directly below `path`. Their roles are inferred from the names that
 /// well-known recipes (locks, elections, group membership) give to znodes.
-pub(super) fn who(shell: &Shell, path: &str) -> Outcome {
+pub(super) fn who(shell: &Context, path: &str) -> Outcome {
     let (path, client) = (shell.path(path)?, shell.client()?);
     let walk = Walk::new(&client, &path, WalkOptions { depth: Some(1), data: true, ..WalkOptions::default() });
     let ephemeral = walk.filter(|visit| !visit.as_ref().is_ok_and(|visit| visit.stat.ephemeral_owner.0 == 0));
@@ -69,7 +69,7 @@ pub(super) fn who(shell: &Shell, path: &str) -> Outcome {
     shell.out().table(&keys[..columns], &roles.iter().zip(&sessions).map(row).collect::<Vec<_>>())
 }
 
-pub(super) fn owner(shell: &Shell, path: &str) -> Outcome {
+pub(super) fn owner(shell: &Context, path: &str) -> Outcome {
     let path = shell.path(path)?;
     let stat = shell.client()?.stat(&path, false).wait().about(&path)?;
     if stat.ephemeral_owner.0 == 0 {
@@ -91,7 +91,7 @@ pub(super) fn owner(shell: &Shell, path: &str) -> Outcome {
     shell.out().record(&["session", "host", "port", "user", "member", "connected"], &row)
 }
 
-pub(super) fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome {
+pub(super) fn watchers(shell: &Context, path: &str, is_recursive: bool) -> Outcome {
     let path = shell.path(path)?;
     // Connect first, to report a connection or login error. `ServerInfo::find` would ignore it.
     shell.client()?;
@@ -109,7 +109,7 @@ pub(super) fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome
     shell.out().table(&["session", "host", "member", "kinds"], &watchers.iter().map(row).collect::<Vec<_>>())
 }
 
-pub(super) fn who_am_i(shell: &Shell) -> Outcome {
+pub(super) fn who_am_i(shell: &Context) -> Outcome {
     let ids = shell.client()?.who_am_i().wait().about("whoami, which ZooKeeper has since 3.7")?;
     let rows: Vec<_> = ids.iter().map(|id| vec![Cell::text(&id.scheme), Cell::text(&id.id)]).collect();
     shell.out().table(&["scheme", "id"], &rows)

@@ -16,7 +16,7 @@ use crate::failure::Kind;
 use crate::output::{Cell, Format};
 use crate::text::acl_list;
 use crate::znodes::batch;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::preflight::SAFE_VALUE_BYTES;
 use crate::{signals, text};
 
@@ -103,7 +103,7 @@ impl Access {
 }
 
 impl NodeArgs {
-    pub(crate) fn build(&self, shell: &Shell) -> Outcome<NewNode> {
+    pub(crate) fn build(&self, shell: &Context) -> Outcome<NewNode> {
         let mut path = shell.path(&self.path)?;
         // Keep a trailing slash, so that the sequence number becomes the name of a child.
         if self.sequential && self.path.ends_with('/') && path != "/" {
@@ -120,7 +120,7 @@ impl NodeArgs {
     }
 }
 
-pub(super) fn create(shell: &Shell, args: &Create) -> Outcome {
+pub(super) fn create(shell: &Context, args: &Create) -> Outcome {
     let (node, client) = (args.node.build(shell)?, shell.client()?);
     let (path, access) = (node.path.clone(), &args.node.access);
     // With `--acl`, it matters whether the znode was there already.
@@ -138,7 +138,7 @@ pub(super) fn create(shell: &Shell, args: &Create) -> Outcome {
 
 /// Creates a znode for `create`, `put` and `touch`, and returns its path. Returns `None` in a dry run.
 fn create_node(
-    shell: &Shell,
+    shell: &Context,
     verb: &str,
     mut node: NewNode,
     access: &Access,
@@ -213,13 +213,13 @@ pub(crate) struct Set {
 
 impl Set {
     /// The path, the value and the version.
-    pub(crate) fn build(&self, shell: &Shell) -> Outcome<(String, Vec<u8>, i32)> {
+    pub(crate) fn build(&self, shell: &Context) -> Outcome<(String, Vec<u8>, i32)> {
         let data = self.content.read()?.ok_or_else(|| Kind::Usage.because("set needs a value, or --file"))?;
         Ok((shell.path(&self.path)?, data, self.if_version.unwrap_or(ANY_VERSION)))
     }
 }
 
-pub(super) fn set(shell: &Shell, args: &Set) -> Outcome {
+pub(super) fn set(shell: &Context, args: &Set) -> Outcome {
     let (path, data, version) = args.build(shell)?;
     if shell.may_write([("set", path.as_str())])? {
         let size = data.len();
@@ -241,7 +241,7 @@ pub(crate) struct Put {
     access: Access,
 }
 
-pub(super) fn put(shell: &Shell, args: &Put) -> Outcome {
+pub(super) fn put(shell: &Context, args: &Put) -> Outcome {
     let data = args.content.read()?.ok_or_else(|| Kind::Usage.because("put needs a value, or --file"))?;
     let (path, client, wanted) = (shell.path(&args.path)?, shell.client()?, &args.access.acl);
     // A plain put just tries to overwrite, which saves a round trip. A user who may not read the path cannot check
@@ -276,7 +276,7 @@ pub(super) fn put(shell: &Shell, args: &Put) -> Outcome {
     version.map_or(Ok(()), |version| print_version(shell, path, version))
 }
 
-fn print_version(shell: &Shell, path: String, version: i32) -> Outcome {
+fn print_version(shell: &Context, path: String, version: i32) -> Outcome {
     if shell.out().format == Format::Json {
         shell.out().row(&["path", "version"], &[Cell::text(path), Cell::Count(version.into())])?;
     }
@@ -295,7 +295,7 @@ pub(crate) struct Touch {
     no_acl: bool,
 }
 
-pub(super) fn touch(shell: &Shell, args: &Touch) -> Outcome {
+pub(super) fn touch(shell: &Context, args: &Touch) -> Outcome {
     for path in &args.paths {
         let (path, client) = (shell.path(path)?, shell.client()?);
         let touched = match client.get(&path, false).found().about(&path)? {

@@ -1,4 +1,4 @@
-//! The state that all commands share: the session, the current znode, and the confirmation of changes.
+//! The state of a command that works on znodes: the session, the current znode, and the confirmation of changes.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -52,7 +52,7 @@ impl CommonFlags {
     }
 }
 
-pub(crate) struct Shell {
+pub(crate) struct Context {
     pub options: Options,
     pub admin: Option<String>,
     pub given: GivenConnection,
@@ -67,9 +67,9 @@ pub(crate) struct Shell {
     pub session: RefCell<Option<Rc<Client>>>,
 }
 
-impl Shell {
-    pub(crate) fn with(options: Options, admin: Option<String>, flags: CommonFlags) -> Shell {
-        Shell {
+impl Context {
+    pub(crate) fn with(options: Options, admin: Option<String>, flags: CommonFlags) -> Context {
+        Context {
             options,
             admin,
             given: GivenConnection::default(),

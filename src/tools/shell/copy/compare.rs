@@ -15,7 +15,7 @@ use crate::failure::{Kind, NEGATIVE_RESULT};
 use crate::output::{Style, difference, print_difference};
 use crate::shell::past::{self, When};
 use crate::text::{acl_list, plural};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::paths::within;
 use crate::znodes::walk::{Visit, WalkOptions};
 
@@ -33,7 +33,7 @@ pub(crate) struct Diff {
     when: When,
 }
 
-pub(crate) fn diff(shell: &Shell, args: &Diff) -> Outcome {
+pub(crate) fn diff(shell: &Context, args: &Diff) -> Outcome {
     let target = args.target.as_ref().unwrap_or(&args.source).clone();
     let ends = CopyArgs { source: args.source.clone(), no_acl: args.no_acl || target.starts_with("dir:"), target };
     if args.when.is_past() {
@@ -56,7 +56,7 @@ fn persistent<'a>(location: &'a Location, name: &str, options: WalkOptions) -> O
 
 /// Compares the source's past state with the target. One of the two may not exist, if the znode was created or deleted
 /// since. Subtrees whose history is hidden from this user are left out on both sides, and make the command fail.
-fn diff_with_past(shell: &Shell, ends: &CopyArgs, when: &When) -> Outcome {
+fn diff_with_past(shell: &Context, ends: &CopyArgs, when: &When) -> Outcome {
     if !is_path(&ends.source) {
         return Err(Kind::Usage.because(format!(
             "{}: a zk:, dir: or json: source has no history; give a plain znode path, such as /app",
@@ -98,7 +98,7 @@ fn diff_with_past(shell: &Shell, ends: &CopyArgs, when: &When) -> Outcome {
 }
 
 /// Reads a subtree from the history. Also returns its hidden paths. All paths are relative to the subtree's root.
-fn read_past(shell: &Shell, end: &str, when: &When) -> Outcome<(Subtree, BTreeSet<String>)> {
+fn read_past(shell: &Context, end: &str, when: &When) -> Outcome<(Subtree, BTreeSet<String>)> {
     let root = shell.path(end)?;
     let (former, is_system_path) =
         (when.read(shell, &root, None)?, |path: &str| is_system(&shell.options.server_path(path)));
@@ -121,7 +121,7 @@ enum Change {
 }
 
 /// Prints nothing unless both sides can be read to their ends.
-fn print(shell: &Shell, mut old: Nodes<'_>, mut new: Nodes<'_>) -> Outcome {
+fn print(shell: &Context, mut old: Nodes<'_>, mut new: Nodes<'_>) -> Outcome {
     let mut spool = Spool::new(None);
     let (mut before, mut after) = (old.next().transpose()?, new.next().transpose()?);
     loop {

@@ -16,10 +16,10 @@ use super::{Location, Nodes, lines, note_ephemerals, znodes};
 use crate::error::{Explain, Outcome};
 use crate::output::note;
 use crate::text::unique_name;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 
 /// Writes `file`, or standard output if it is `None`. A regular file is replaced atomically.
-pub(super) fn export(shell: &Shell, source: Nodes<'_>, target: &Location, file: Option<&Path>) -> Outcome {
+pub(super) fn export(shell: &Context, source: Nodes<'_>, target: &Location, file: Option<&Path>) -> Outcome {
     // Write through a link, a pipe or a device, instead of replacing it.
     let replaced = file.filter(|file| !file.symlink_metadata().is_ok_and(|found| !found.is_file()));
     let mut spool = Spool::new(replaced.and_then(Path::parent));

@@ -28,7 +28,7 @@ use crate::error::{CommandError, Explain, Outcome};
 use crate::failure::Kind;
 use crate::output::note;
 use crate::text::plural;
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::paths::{join, resolve, sequence, within};
 use crate::znodes::walk::WalkOptions;
 use crate::znodes::{batch, preflight};
@@ -58,7 +58,7 @@ enum Location {
 }
 
 impl Location {
-    fn open(shell: &Shell, text: &str) -> Outcome<Location> {
+    fn open(shell: &Context, text: &str) -> Outcome<Location> {
         Ok(match text.split_once(':') {
             Some(("dir" | "json", "")) => return Err(Kind::Usage.because(format!("{text} names no file"))),
             Some(("dir", directory)) => Location::Directory(directory.into()),
@@ -139,7 +139,7 @@ impl CopyArgs {
     }
 
     /// The command that repeats this one. It does only what is left, because it compares the two sides.
-    fn repetition(&self, shell: &Shell, command: &[&str], target: &str) -> Outcome<String> {
+    fn repetition(&self, shell: &Context, command: &[&str], target: &str) -> Outcome<String> {
         let absolute = |end: &str| if is_path(end) { shell.path(end) } else { Ok(end.to_owned()) };
         let ends = [absolute(&self.source)?, absolute(target)?];
         let flags = command.iter().copied().chain(self.no_acl.then_some("--no-acl"));
@@ -171,7 +171,7 @@ fn resolve_target(source: &Location, target: &str) -> Outcome<String> {
     Ok(format!("{target}{name}"))
 }
 
-pub(super) fn cp(shell: &Shell, args: &CopyArgs, is_recursive: bool) -> Outcome {
+pub(super) fn cp(shell: &Context, args: &CopyArgs, is_recursive: bool) -> Outcome {
     let walk_options = WalkOptions { depth: (!is_recursive).then_some(0), ..args.walk_options() };
     let source = Location::open(shell, &args.source)?;
     let mut nodes = source.stream(walk_options)?;
@@ -185,7 +185,7 @@ pub(super) fn cp(shell: &Shell, args: &CopyArgs, is_recursive: bool) -> Outcome 
     transfer(shell, (&source, with_root(root, nodes)), &target, walk_options, ExtraZnodes::Keep, &finish)
 }
 
-pub(super) fn sync(shell: &Shell, args: &CopyArgs) -> Outcome {
+pub(super) fn sync(shell: &Context, args: &CopyArgs) -> Outcome {
     let (source, target) = (Location::open(shell, &args.source)?, Location::open(shell, &args.target)?);
     if source.is_below(&target) {
         return Err(
@@ -213,7 +213,7 @@ enum ExtraZnodes {
 /// Writes the subtree `source` to `target`, for `cp` and `sync`. Asks for confirmation before it overwrites or deletes
 /// anything.
 fn transfer(
-    shell: &Shell,
+    shell: &Context,
     (source, nodes): (&Location, Nodes<'_>),
     target: &Location,
     walk_options: WalkOptions,
@@ -323,7 +323,7 @@ fn note_ephemerals(count: usize, others: usize) -> Outcome {
 
 /// Asks for confirmation before copying a sequential znode. The parent's sequence counter cannot be copied, so the new
 /// parent may later assign a lower number, or the same number again.
-fn confirm_sequences(shell: &Shell, source: &Location, root: &str, steps: &Plan<'_>) -> Outcome {
+fn confirm_sequences(shell: &Context, source: &Location, root: &str, steps: &Plan<'_>) -> Outcome {
     // A name that the user has chosen for the root may end in a date.
     let is_renamed = sequence(&source.name("/")) != sequence(root);
     let copied =

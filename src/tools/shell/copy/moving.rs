@@ -19,7 +19,7 @@ use crate::output::note;
 use crate::shell::exposure::{self, Protection};
 use crate::text::plural;
 use crate::znodes::batch::{self, Limits};
-use crate::znodes::context::Shell;
+use crate::znodes::context::Context;
 use crate::znodes::paths::{join, within};
 use crate::znodes::preflight;
 use crate::znodes::walk::WalkOptions;
@@ -42,7 +42,7 @@ struct Ends<'a> {
     to: String,
 }
 
-pub(crate) fn mv(shell: &Shell, args: &Move) -> Outcome {
+pub(crate) fn mv(shell: &Context, args: &Move) -> Outcome {
     if !is_path(&args.source) || !is_path(&args.target) {
         return Err(Kind::Usage.because("mv works only within one ensemble; use cp -r, then rm -r"));
     }
