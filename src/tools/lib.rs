@@ -1,7 +1,7 @@
 //! The commands of the binary. Each has a module here, with its flags and its work.
 //!
-//! The commands share `ensemble` (how to find the members), `znodes` (work through a session), `error` and `failure`
-//! (why a command has failed), `output`, `table` and `text` (how results are printed), and `signals`.
+//! The commands share `ensemble` (how to find the members), `znodes` (work through a session), `error` (why a command
+//! has failed), `output`, `table` and `text` (how results are printed), `signals` and `ticks`.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
@@ -16,7 +16,6 @@ pub mod convert;
 pub mod end_session;
 mod ensemble;
 pub mod error;
-mod failure;
 pub mod health;
 pub mod history;
 mod huge_pages;

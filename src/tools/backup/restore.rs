@@ -6,8 +6,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringkeeper_client::Options;
-use ringkeeper_client::at_once;
+use ringkeeper_client::{Options, at_once};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::upwards;
 use ringkeeper_machines::replica::RestoreLimits;

@@ -5,8 +5,7 @@ use std::net::ToSocketAddrs;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use ringkeeper_client::Answer;
-use ringkeeper_client::{Cause, Client, Error, Options, field, why_no_answer};
+use ringkeeper_client::{Answer, Cause, Client, Error, Options, field, why_no_answer};
 use ringkeeper_remote::http;
 use ringkeeper_remote::http::Sender;
 use ringkeeper_wire::base::{ErrorCode, PeerAddress};

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::ToSocketAddrs;
 use std::sync::Mutex;
 
-use ringkeeper_client::{Answer, at_once};
-use ringkeeper_client::{Error, Options};
+use ringkeeper_client::{Answer, Error, Options, at_once};
 use ringkeeper_remote::console::Health;
 use ringkeeper_remote::http::{self, Otherwise, Sender};
 use ringkeeper_remote::roll::{Roll, certificate_problems, client_address};

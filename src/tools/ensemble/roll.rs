@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use ringkeeper_client::{Answer, at_once};
-use ringkeeper_client::{Client, Error, Options};
+use ringkeeper_client::{Answer, Client, Error, Options, at_once};
 use ringkeeper_remote::http::is_on_this_host;
 use ringkeeper_remote::roll::{Roll, client_address};
 use ringkeeper_remote::stopping::Obstacles;

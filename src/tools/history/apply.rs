@@ -7,8 +7,7 @@ use ringkeeper_client::{Client, Error, Refusal};
 use ringkeeper_history::undo::{Plan, Step, progress};
 use ringkeeper_wire::base::{ErrorCode, path};
 
-use crate::error::Outcome;
-use crate::failure::Kind;
+use crate::error::{Kind, Outcome};
 use crate::output::note;
 use crate::znodes::batch::{self, Cause, Limits, Stop};
 use crate::znodes::paths::within;

@@ -12,8 +12,7 @@ use ringkeeper_wire::base::Zxid;
 use serde_json::json;
 
 use super::list::users;
-use crate::error::Outcome;
-use crate::failure::Kind;
+use crate::error::{Kind, Outcome};
 use crate::output::{Format, ask_unless_cancelled, note};
 use crate::text::{ago, plural};
 use crate::znodes::context::Context;

@@ -7,8 +7,7 @@ use ringkeeper_history::moment::Moment;
 use ringkeeper_wire::base::SessionId;
 
 use super::source::{Place, Source, moment, print_caveats};
-use crate::error::Outcome;
-use crate::failure::{Kind, NEGATIVE_RESULT};
+use crate::error::{Kind, NEGATIVE_RESULT, Outcome};
 use crate::operate::records::utc;
 use crate::output::{Cell, Format, Style, note};
 use crate::znodes::context::Context;

@@ -25,8 +25,7 @@ use serde::de::DeserializeOwned;
 use super::request::{self, Answer, no_admin_port};
 use super::source::{all_pages, unchanged, unreadable};
 use crate::ensemble::{AdminAddress, Ensemble, Identity, check_same_ensemble};
-use crate::error::{CommandError, Outcome};
-use crate::failure::Kind;
+use crate::error::{CommandError, Kind, Outcome};
 use crate::znodes::context::Context;
 
 pub(crate) struct Members {

@@ -11,8 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::source::unreadable;
 use crate::ensemble::AdminAddress;
-use crate::error::CommandError;
-use crate::failure::Kind;
+use crate::error::{CommandError, Kind};
 
 pub(super) type Answer<T> = Result<T, Coded<CommandError>>;
 

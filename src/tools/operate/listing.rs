@@ -1,7 +1,6 @@
 //! Prints the output of `ringkeeper member`: each member and its state, as a table or as JSON.
 
-use ringkeeper_client::Error;
-use ringkeeper_client::{Answer, at_once};
+use ringkeeper_client::{Answer, Error, at_once};
 use ringkeeper_remote::roll::Roll;
 use ringkeeper_sys::outln;
 use ringkeeper_wire::base::ErrorCode;

@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use ringkeeper_client::Answer;
-use ringkeeper_client::{Error, Options, Reconfig};
+use ringkeeper_client::{Answer, Error, Options, Reconfig};
 use ringkeeper_remote::ConnectArgs;
 use ringkeeper_remote::roll::{Roll, client_address};
 use ringkeeper_sys::{errln, outln};

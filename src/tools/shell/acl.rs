@@ -11,8 +11,7 @@ use ringkeeper_state::tree::acl_input::{self, is_incomplete};
 use ringkeeper_wire::base::{Acl, ErrorCode, Perms};
 
 use super::exposure;
-use crate::error::{CommandError, Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{CommandError, Explain, Kind, Outcome};
 use crate::output::{Cell, note};
 use crate::text::{acl_list, plural};
 use crate::znodes::context::Context;

@@ -11,8 +11,7 @@ use unicode_width::UnicodeWidthStr;
 
 use super::past::{self, When};
 use super::pattern::Pattern;
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::output::{Cell, Format, Output, Style, screen, start_progress};
 use crate::znodes::context::Context;
 use crate::znodes::paths;

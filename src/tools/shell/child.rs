@@ -7,8 +7,7 @@ use std::process::{self, Command, ExitStatus};
 use ringkeeper_sys::process::bind_to_parent;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use crate::error::{CommandError, Outcome};
-use crate::failure::Kind;
+use crate::error::{CommandError, Kind, Outcome};
 use crate::signals;
 
 pub(super) struct Child {

@@ -9,8 +9,7 @@ use std::{env, fs};
 
 use ringkeeper_client::Node;
 
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::output::{difference, note};
 use crate::signals::SignalGuard;
 use crate::text::unique_name;

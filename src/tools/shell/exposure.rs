@@ -12,8 +12,7 @@ use ringkeeper_state::tree::acl::redact;
 use ringkeeper_state::tree::acl_input::{is_incomplete, restricts_reading};
 use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, path};
 
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::znodes::batch;
 use crate::znodes::rights::identities;
 

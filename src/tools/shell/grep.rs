@@ -5,8 +5,7 @@ use ringkeeper_sys::gzip;
 
 use super::pattern::Pattern;
 use super::show::UNPACKED_BYTES_MAX;
-use crate::error::Outcome;
-use crate::failure::{Kind, NEGATIVE_RESULT};
+use crate::error::{Kind, NEGATIVE_RESULT, Outcome};
 use crate::output::{Cell, Format, Style, note};
 use crate::text;
 use crate::znodes::context::Context;

@@ -16,8 +16,7 @@
 use clap::ValueEnum;
 use ringkeeper_machines::admin::recipes::ALIAS_STEM_END;
 
-use crate::error::Outcome;
-use crate::failure::Kind;
+use crate::error::{Kind, Outcome};
 use crate::text;
 use crate::znodes::paths;
 

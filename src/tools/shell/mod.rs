@@ -58,8 +58,7 @@ use args::{Command, Invocation};
 use installation::Installation;
 use ringkeeper_client::Options;
 
-use crate::error::Outcome;
-use crate::failure::Kind;
+use crate::error::{Kind, Outcome};
 use crate::znodes::context::Context;
 pub use job::run_as_guard;
 pub use zkcli_hints::with_zkcli_hint;

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use ringkeeper_wire::base::path::depth_first;
 
-use crate::error::{CommandError, Outcome};
-use crate::failure::Kind;
+use crate::error::{CommandError, Kind, Outcome};
 use crate::history::source::{Source, moment, point, print_caveats};
 use crate::znodes::context::Context;
 use crate::znodes::paths::within;

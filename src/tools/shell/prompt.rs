@@ -16,8 +16,7 @@ use rustyline::history::{FileHistory, History};
 
 use super::args::Command;
 use super::complete::{self, Completion, escape};
-use crate::error::{CommandError, Explain, Form, Outcome};
-use crate::failure::Kind;
+use crate::error::{CommandError, Explain, Form, Kind, Outcome};
 use crate::output::{Cell, Output, Style, has_lost_reader, note};
 use crate::signals::{self, SignalGuard};
 use crate::text::sanitize;

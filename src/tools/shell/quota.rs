@@ -9,8 +9,7 @@ use ringkeeper_wire::phrases::QUOTAS_ENFORCED;
 
 use super::server_info::ServerInfo;
 use super::top;
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::output::{Cell, note};
 use crate::text;
 use crate::znodes::context::Context;

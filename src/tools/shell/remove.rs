@@ -8,8 +8,7 @@ use ringkeeper_history::undo::Step;
 use ringkeeper_wire::base::{ErrorCode, Stat, path};
 
 use super::server_info::{Scope, ServerInfo};
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::text::{self, plural};
 use crate::znodes::context::Context;
 use crate::znodes::walk::{Walk, WalkOptions};

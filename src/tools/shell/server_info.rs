@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringkeeper_client::at_once;
-use ringkeeper_client::{Error, Options};
+use ringkeeper_client::{Error, Options, at_once};
 use ringkeeper_remote::console::{Client, Clients, HotPath, Load, Missing, RecentActivity, Watcher, Watchers};
 use ringkeeper_remote::http;
 use ringkeeper_remote::roll::client_address;
@@ -16,8 +15,7 @@ use ringkeeper_zab::View;
 use serde::de::DeserializeOwned;
 
 use crate::ensemble::{AdminAddress, Ensemble, anonymous_options};
-use crate::error::Outcome;
-use crate::failure::Kind;
+use crate::error::{Kind, Outcome};
 use crate::output::note;
 use crate::znodes::context::Context;
 use crate::znodes::paths::within;

@@ -5,8 +5,7 @@ use ringkeeper_client::Node;
 use ringkeeper_sys::gzip;
 
 use super::past::When;
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::output::{Cell, Format, note};
 use crate::text::{self, as_text, sanitize};
 use crate::znodes::context::Context;

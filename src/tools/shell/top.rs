@@ -12,8 +12,7 @@ use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termi
 use super::path_rates::{PathRates, sort_by_share};
 use super::server_info::{Partial, ServerInfo};
 use super::who;
-use crate::error::{CommandError, Outcome};
-use crate::failure::Kind;
+use crate::error::{CommandError, Kind, Outcome};
 use crate::output::{Cell, Format, Output, Style, note, screen};
 use crate::signals::{self, POLL_INTERVAL, SignalGuard};
 use crate::text;

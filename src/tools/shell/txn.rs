@@ -8,8 +8,7 @@ use ringkeeper_client::{ANY_VERSION, Change, Done, Refusal};
 
 use super::exposure::{self, Protection};
 use super::{prompt, write};
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::output::{Cell, note};
 use crate::signals;
 use crate::znodes::context::Context;

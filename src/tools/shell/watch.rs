@@ -14,8 +14,7 @@ use ringkeeper_wire::base::ErrorCode;
 use ringkeeper_wire::codec::reply::EventKind;
 
 use super::child::Child;
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::output::{Cell, Format, Style, note};
 use crate::signals::{self, POLL_INTERVAL, SignalGuard};
 use crate::znodes::context::Context;

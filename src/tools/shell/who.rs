@@ -5,8 +5,7 @@ use ringkeeper_remote::console::Watcher;
 use ringkeeper_wire::base::{WallMs, path};
 
 use super::server_info::{Scope, ServerInfo};
-use crate::error::{Explain, Outcome};
-use crate::failure::NEGATIVE_RESULT;
+use crate::error::{Explain, NEGATIVE_RESULT, Outcome};
 use crate::operate::comma_separated;
 use crate::output::{Cell, Format, Style, note};
 use crate::znodes::context::Context;

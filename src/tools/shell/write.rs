@@ -11,8 +11,7 @@ use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, Stat};
 
 use super::exposure::{self, Protection, Wanted};
 use super::{acl, copy};
-use crate::error::{CommandError, Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{CommandError, Explain, Kind, Outcome};
 use crate::output::{Cell, Format};
 use crate::text::acl_list;
 use crate::znodes::batch;

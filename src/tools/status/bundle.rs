@@ -7,8 +7,7 @@ use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use ringkeeper_client::Options;
-use ringkeeper_client::{Answer, at_once};
+use ringkeeper_client::{Answer, Options, at_once};
 use ringkeeper_config::keys::Key;
 use ringkeeper_remote::console::{Health, HealthFinding, Setting};
 use ringkeeper_remote::http::{Otherwise, Sender};

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use ringkeeper_client::at_once;
-use ringkeeper_client::{Error, Options};
+use ringkeeper_client::{Error, Options, at_once};
 use ringkeeper_remote::http::{self, Sender, Transfer};
 use ringkeeper_sys::layout::OURS;
 use ringkeeper_wire::base::PeerAddress;

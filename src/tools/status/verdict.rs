@@ -7,8 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper_client::Answer;
-use ringkeeper_client::Error;
+use ringkeeper_client::{Answer, Error};
 use ringkeeper_remote::console::{Health, HealthLevel};
 use ringkeeper_remote::findings::{self, Told};
 pub(super) use ringkeeper_remote::findings::{Finding, Level};

@@ -9,8 +9,7 @@ use ringkeeper_state::tree::ZnodeKind;
 use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL};
 
 use super::paths;
-use crate::error::{CommandError, Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{CommandError, Explain, Kind, Outcome};
 use crate::output::Bar;
 use crate::signals::{self, SignalGuard};
 

@@ -12,8 +12,7 @@ use ringkeeper_history::undo::quoted;
 use super::given::GivenConnection;
 use super::paths;
 use crate::ensemble::Ensemble;
-use crate::error::{Form, Outcome};
-use crate::failure::Kind;
+use crate::error::{Form, Kind, Outcome};
 use crate::output::{Cell, Format, Output, ask, note};
 
 #[derive(Clone, Copy, Debug, Args)]

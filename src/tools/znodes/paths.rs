@@ -2,8 +2,7 @@
 
 use ringkeeper_wire::base::path;
 
-use crate::error::Outcome;
-use crate::failure::Kind;
+use crate::error::{Kind, Outcome};
 
 /// The absolute path, without `.`, `..` and spare slashes.
 pub(crate) fn resolve(cwd: &str, typed: &str) -> Outcome<String> {

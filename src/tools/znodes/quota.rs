@@ -11,8 +11,7 @@ use ringkeeper_wire::base::path::QUOTA;
 
 use super::paths;
 use super::walk::{Walk, WalkOptions};
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 
 pub(crate) const LIMITS: &str = "/zookeeper_limits";
 pub(crate) const USAGE: &str = "/zookeeper_stats";

@@ -12,8 +12,7 @@ use ringkeeper_wire::base::{Acl, Stat, path};
 use slab::Slab;
 
 use super::paths;
-use crate::error::{Explain, Form, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Form, Kind, Outcome};
 use crate::output::{Output, start_progress};
 use crate::{signals, text};
 

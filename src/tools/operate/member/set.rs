@@ -9,8 +9,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use clap::Args;
-use ringkeeper_client::{Answer, at_once};
-use ringkeeper_client::{Error, Options};
+use ringkeeper_client::{Answer, Error, Options, at_once};
 use ringkeeper_remote::http;
 use ringkeeper_remote::roll::Roll;
 use ringkeeper_sys::outln;

@@ -12,8 +12,7 @@ use ringkeeper_state::tree::acl_input::restricts_reading;
 use ringkeeper_wire::base::path;
 
 use super::plan::{CopyNode, CopyStep, Plan, Subtree};
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::output::Bar;
 use crate::shell::write::read_value;
 use crate::signals;

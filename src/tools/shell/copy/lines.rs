@@ -13,8 +13,7 @@ use ringkeeper_wire::base::{Acl, path, saved};
 use serde::{Deserialize, Serialize};
 
 use super::plan::{CopyNode, Subtree};
-use crate::error::{Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{Explain, Kind, Outcome};
 use crate::text::as_text;
 use crate::znodes::paths;
 

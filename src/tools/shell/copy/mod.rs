@@ -24,8 +24,7 @@ use ringkeeper_wire::base::{Acl, OPEN_ACL, path};
 pub(super) use znodes::replace;
 
 use super::exposure::{self, Protection, Wanted};
-use crate::error::{CommandError, Explain, Outcome};
-use crate::failure::Kind;
+use crate::error::{CommandError, Explain, Kind, Outcome};
 use crate::output::note;
 use crate::text::plural;
 use crate::znodes::context::Context;

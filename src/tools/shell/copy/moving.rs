@@ -13,8 +13,7 @@ use ringkeeper_wire::base::{Stat, Zxid};
 
 use super::plan::{CopyNode, CopyStep, Plan, Subtree, plan};
 use super::{Location, confirm_sequences, is_path, overwrites, resolve_target, znodes};
-use crate::error::Outcome;
-use crate::failure::Kind;
+use crate::error::{Kind, Outcome};
 use crate::output::note;
 use crate::shell::exposure::{self, Protection};
 use crate::text::plural;

@@ -9,8 +9,7 @@ use ringkeeper_wire::base::{Acl, Perms, Stat, path};
 
 use super::Nodes;
 use super::plan::{CopyNode, CopyStep, Plan, Subtree};
-use crate::error::Outcome;
-use crate::failure::Kind;
+use crate::error::{Kind, Outcome};
 use crate::shell::exposure::{self, Protection};
 use crate::signals::SignalGuard;
 use crate::znodes::paths::{join, within};
