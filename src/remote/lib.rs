@@ -7,13 +7,15 @@
 //!   undialable.rs           voters that the leader cannot dial       stopping.rs  who may be stopped
 //!   findings.rs             what `status` and the console warn of
 //!
-//!   answers of the admin port: evidence.rs, placement.rs, refusals.rs, slow.rs
+//!   answers of the admin port: answers.rs, console.rs, evidence.rs, placement.rs, refusals.rs, slow.rs
 //! ```
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+pub mod answers;
 mod args;
 pub mod codes;
+pub mod console;
 pub mod evidence;
 pub mod findings;
 pub mod http;
@@ -25,5 +27,5 @@ pub mod stopping;
 pub mod time_flags;
 pub mod undialable;
 
-pub use args::{ConnectArgs, LoginArgs};
+pub use args::{AdminArg, ConnectArgs, LoginArgs};
 pub use slow::SlowRequest;

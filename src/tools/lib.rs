@@ -1,11 +1,11 @@
 //! The commands of the binary. Each has a module here, with its flags and its work.
 //!
-//! The commands share `error` (how a failure is printed), `admin` (which admin port to ask) and `table`.
+//! The commands share `ensemble` (how to find the members), `znodes` (work through a session), `error` (why a command
+//! has failed), `output`, `table` and `text` (how results are printed), `signals` and `ticks`.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod access;
-mod admin;
 pub mod adopt;
 pub mod backup;
 pub mod bench;
@@ -14,19 +14,25 @@ pub mod check;
 pub mod container;
 pub mod convert;
 pub mod end_session;
+mod ensemble;
 pub mod error;
 pub mod health;
 pub mod history;
 mod huge_pages;
 mod kerberos;
 pub mod operate;
+mod output;
 pub mod serve;
 pub mod service;
 pub mod shell;
+mod signals;
 pub mod status;
 pub mod super_user;
 mod table;
+mod text;
+mod ticks;
 pub mod tune;
+mod znodes;
 
 /// Advice that is appended to an error when an admin port does not answer.
 pub(crate) const OPEN_ADMIN_PORT: &str = "The admin port is off if the server has admin.enableServer=false. To open it \

@@ -379,6 +379,11 @@ const APART: &[(&str, &[&str])] = &[
     ("machines/replica/core", &["member"]),
     // A disk is read for whoever asks.
     ("machines/replica/recovery", &["core", "member"]),
+    // What commands share is outside the shell.
+    ("tools/backup", &["shell"]),
+    ("tools/ensemble", &["shell", "status"]),
+    ("tools/history", &["shell"]),
+    ("tools/znodes", &["shell"]),
 ];
 
 #[test]

@@ -10,9 +10,8 @@ use ringkeeper_remote::http::{self, Otherwise, Sender, Transfer};
 use serde::de::DeserializeOwned;
 
 use super::source::unreadable;
-use crate::admin::AdminAddress;
-use crate::error::CommandError;
-use crate::shell::failure::Kind;
+use crate::ensemble::AdminAddress;
+use crate::error::{CommandError, Kind};
 
 pub(super) type Answer<T> = Result<T, Coded<CommandError>>;
 

@@ -14,17 +14,15 @@ use ringkeeper_wire::base::ErrorCode;
 use super::apply::{self, Conflicts};
 use super::preview;
 use super::source::unchanged;
-use crate::admin::{AdminPorts, Identity, anonymous_options, check_same_ensemble};
-use crate::error::{CommandError, Explain, Outcome};
+use crate::ensemble::{Ensemble, check_same_ensemble};
+use crate::error::{CommandError, Explain, Kind, Outcome};
 use crate::operate::comma_separated;
-use crate::shell::args::CommonFlags;
-use crate::shell::batch;
-use crate::shell::context::Shell;
-use crate::shell::failure::Kind;
-use crate::shell::output::note;
-use crate::shell::paths::within;
-use crate::shell::text::plural;
-use crate::shell::walk::{Visit, Walk, WalkOptions};
+use crate::output::note;
+use crate::text::plural;
+use crate::znodes::batch;
+use crate::znodes::context::{CommonFlags, Context};
+use crate::znodes::paths::within;
+use crate::znodes::walk::{Visit, Walk, WalkOptions};
 
 pub(crate) struct RestoreFlags {
     pub yes: bool,
@@ -37,18 +35,18 @@ pub(crate) struct RestoreFlags {
 ///
 /// `is_server_named` means that the user has set `--server`, instead of relying on its default.
 pub(crate) fn restore_subtree(
-    options: &Options,
-    ports: &AdminPorts,
+    ensemble: &Ensemble,
     is_server_named: bool,
     path: &str,
     mut znodes: Vec<Znode>,
     RestoreFlags { yes, dry_run, only_missing }: RestoreFlags,
 ) -> Outcome {
-    let shell = Shell::with(options.clone(), None, CommonFlags { output: None, json: false, yes, dry_run });
-    check_path(path).and_then(|()| Target::connect(&shell, path.to_owned())).and_then(|target| {
+    let context =
+        Context::with(ensemble.options.clone(), None, CommonFlags { output: None, json: false, yes, dry_run });
+    check_path(path).and_then(|()| Target::connect(&context, path.to_owned())).and_then(|target| {
         let target = Target { only_missing, ..target };
-        let ensemble = check_ensemble(&target.client, options, ports, is_server_named)?;
-        note(&format!("Into {}:", target.name(ensemble.as_ref())));
+        let provenance = check_ensemble(&target.client, ensemble, is_server_named)?;
+        note(&format!("Into {}:", target.name(provenance.as_ref())));
         let current_state = target.read()?;
         znodes.retain(|it| within(path, &it.path).is_some() || current_state.missing_parents.contains(&it.path));
         let words = std::env::args_os().skip(1).map(|word| format!(" {}", quoted(&word.to_string_lossy())));
@@ -63,23 +61,18 @@ pub(crate) fn restore_subtree(
 
 /// Guards against restoring into the wrong ensemble. If `--admin` names a serving member, the session must be with that
 /// member's ensemble. The restore itself needs no admin port.
-fn check_ensemble(
-    client: &Client,
-    options: &Options,
-    ports: &AdminPorts,
-    is_server_named: bool,
-) -> Outcome<Option<Provenance>> {
-    let serving = ports.choose(options).and_then(|admin| {
-        match Identity::ask(&anonymous_options(options), &admin).map_err(|error| error.to_string())?.not_ready_reason {
+fn check_ensemble(client: &Client, ensemble: &Ensemble, is_server_named: bool) -> Outcome<Option<Provenance>> {
+    let serving = ensemble.choose().and_then(|admin| {
+        match ensemble.identity_at(&admin).map_err(|error| error.to_string())?.not_ready_reason {
             Some(why) => Err(format!("the member at {admin} does not serve: {why}")),
             None => Ok(admin),
         }
     });
     // The outer error means that no serving member was found, and the inner error that the ensemble check failed.
     match serving.map(|admin| check_same_ensemble(client, &admin)) {
-        Ok(Ok(ensemble)) => return Ok(Some(ensemble)),
+        Ok(Ok(provenance)) => return Ok(Some(provenance)),
         // Without `--admin`, the port may belong to an unrelated server, so a failure proves nothing.
-        _ if ports.is_guess => {}
+        _ if ensemble.is_guess() => {}
         Ok(Err(why)) => return Err(unchanged("RK8020", why)),
         Err(why) if is_server_named => note(&format!("Only --server determines the target ensemble, because {why}.")),
         Err(why) => {
@@ -115,7 +108,7 @@ impl CurrentSubtree {
 
 /// The subtree to reset, and the session that writes to it.
 pub(super) struct Target<'a> {
-    pub shell: &'a Shell,
+    pub context: &'a Context,
     /// A session without a chroot, because the chroot znode itself may have been deleted.
     pub client: Rc<Client>,
     pub path: String,
@@ -125,13 +118,13 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub(super) fn connect(shell: &'a Shell, path: String) -> Outcome<Target<'a>> {
-        let client = Rc::new(Client::connect_in_order(&Options { chroot: String::new(), ..shell.options.clone() })?);
-        Ok(Target { shell, client, path, depth: None, only_missing: false })
+    pub(super) fn connect(context: &'a Context, path: String) -> Outcome<Target<'a>> {
+        let client = Rc::new(Client::connect_in_order(&Options { chroot: String::new(), ..context.options.clone() })?);
+        Ok(Target { context, client, path, depth: None, only_missing: false })
     }
 
     pub(super) fn name(&self, ensemble: Option<&Provenance>) -> String {
-        format!("{} at {}", ensemble.cloned().unwrap_or_default(), comma_separated(&self.shell.options.servers))
+        format!("{} at {}", ensemble.cloned().unwrap_or_default(), comma_separated(&self.context.options.servers))
     }
 
     pub(super) fn read(&self) -> Outcome<CurrentSubtree> {
@@ -193,20 +186,20 @@ impl<'a> Target<'a> {
                 past_state.znodes.iter().any(|it| it.path == parent)
             })?;
         }
-        preview::show(self.shell, &previewed, self.shell.flags.dry_run)?;
+        preview::show(self.context, &previewed, self.context.flags.dry_run)?;
         if !previewed.differences.is_empty() {
             let mut steps = apply::steps(&self.client, &previewed)?;
             let effect = format!("To do: {}, in {}.", previewed.summary(), plural(apply::count(&steps), "transaction"));
-            if self.shell.flags.dry_run {
+            if self.context.flags.dry_run {
                 note(&effect);
                 return Ok(previewed);
             }
             apply::check(&self.client, &previewed, &mut steps)?;
-            self.shell.confirm(|| effect)?;
+            self.context.confirm(|| effect)?;
             // Read the subtree again, and make sure that the plan is still the one that the user confirmed. The version
             // checks of the writes would miss a new child, a new ACL, and a znode that was deleted and created again.
             if !self.only_missing && plan(past_state, self.read()?.subtree()).fingerprint() != previewed.fingerprint() {
-                let path = self.shell.options.client_path(&self.path);
+                let path = self.context.options.client_path(&self.path);
                 let error = unchanged("RK8021", format!("{path} has changed since the difference was shown"));
                 return Err(Kind::Conflict.because(error.hint("run the command again, or add --only-missing")));
             }
@@ -223,7 +216,7 @@ impl<'a> Target<'a> {
     /// Fails unless every missing parent can be restored. Inventing a parent would mean giving it an open ACL.
     pub(super) fn check_parents(&self, missing: &[String], is_known: impl Fn(&str) -> bool) -> Outcome {
         for parent in missing {
-            if within(&self.shell.options.server_path("/"), parent).is_none() {
+            if within(&self.context.options.server_path("/"), parent).is_none() {
                 return Err(Kind::NoNode.because(format!(
                     "the parent {parent} is gone, and lies above the chroot in --server; remove the chroot, and \
                      give the path {}; nothing was changed",
@@ -235,7 +228,7 @@ impl<'a> Target<'a> {
                     "the parent {parent} is gone, and you may not read its history; create it first; nothing was changed"
                 )));
             }
-            let parent = self.shell.options.client_path(parent);
+            let parent = self.context.options.client_path(parent);
             note(&format!("The parent {parent} is gone, too. It comes back without its other children."));
         }
         Ok(())

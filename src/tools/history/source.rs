@@ -7,19 +7,17 @@ use clap::Args;
 use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Changes, Known, Past};
 use ringkeeper_history::moment::Moment;
-use ringkeeper_remote::ConnectArgs;
 use ringkeeper_wire::base::WallMs;
 
 use super::members::Members;
 use super::offline;
 use crate::backup::Backup;
-use crate::error::{CommandError, Outcome};
+use crate::ensemble::EnsembleArgs;
+use crate::error::{CommandError, Kind, Outcome};
 use crate::operate::records::utc;
 use crate::operate::with_progress;
-use crate::shell::args::CommonFlags;
-use crate::shell::context::Shell;
-use crate::shell::failure::Kind;
-use crate::shell::output::note;
+use crate::output::note;
+use crate::znodes::context::{CommonFlags, Context};
 
 pub(super) const READING: &str = "reading the history";
 /// A time may lie this far in the future, because this host's clock may be behind the leader's.
@@ -27,6 +25,7 @@ const CLOCK_SLACK_MS: i64 = 5000;
 
 /// The options that `history` and `undo` share.
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("admin", |arg| arg.help_heading("Connection")))]
 pub(super) struct Place {
     /// Print JSON, one object per line.
     #[arg(long)]
@@ -36,19 +35,15 @@ pub(super) struct Place {
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// A server's admin address [default: found from --server, usually port 8080].
-    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT", help_heading = "Connection")]
-    admin: Option<String>,
-
     #[command(flatten)]
-    connect: ConnectArgs,
+    ensemble: EnsembleArgs,
 }
 
 impl Place {
-    pub(super) fn run(&self, yes: bool, dry_run: bool, command: impl FnOnce(&Shell) -> Outcome) -> Outcome {
+    pub(super) fn run(&self, yes: bool, dry_run: bool, command: impl FnOnce(&Context) -> Outcome) -> Outcome {
         let flags = CommonFlags { output: None, json: self.json, yes, dry_run };
-        let options = self.connect.options().map_err(|why| Kind::Usage.because(why))?;
-        command(&Shell::with(options, self.admin.clone(), flags))
+        let options = self.ensemble.connect.options().map_err(|why| Kind::Usage.because(why))?;
+        command(&Context::with(options, self.ensemble.admin.list.clone(), flags))
     }
 }
 
@@ -70,10 +65,10 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    pub(crate) fn open(shell: &Shell, data_dir: Option<&Path>) -> Outcome<Source> {
+    pub(crate) fn open(context: &Context, data_dir: Option<&Path>) -> Outcome<Source> {
         Ok(match data_dir {
             Some(path) => Backup::recognize(path).map_or_else(|| Source::Directory(path.to_owned()), Source::Backup),
-            None => Source::Members(Box::new(Members::find(shell)?)),
+            None => Source::Members(Box::new(Members::find(context)?)),
         })
     }
 

@@ -16,13 +16,12 @@ use super::members::Members;
 use super::preview;
 use super::restore::{CurrentSubtree, Target, check_all_restored};
 use super::source::{READING, print_caveats, unchanged};
-use crate::error::{CommandError, Outcome};
+use crate::error::{CommandError, Kind, Outcome};
 use crate::operate::with_progress;
-use crate::shell::batch;
-use crate::shell::failure::Kind;
-use crate::shell::output::note;
-use crate::shell::paths::within;
-use crate::shell::text::plural;
+use crate::output::note;
+use crate::text::plural;
+use crate::znodes::batch;
+use crate::znodes::paths::within;
 
 /// The most attempts for znodes that other clients keep changing.
 const ATTEMPTS_MAX: usize = 5;
@@ -52,7 +51,7 @@ impl<'a> Undo<'a> {
             "Back to {} ({}), in {}:",
             old_values.zxid,
             utc(old_values.time),
-            target.name(members.ensemble.get())
+            target.name(members.provenance.get())
         ));
         print_caveats(&old_values.known);
         let depth =
@@ -99,11 +98,11 @@ impl<'a> Undo<'a> {
             let why = format!("{} was ephemeral, or did not exist before these changes", accident.last.path);
             return Err(unchanged("RK8023", CommandError::from(why).hint("choose other changes with --session")));
         }
-        let (shell, (mut plan, missing_parents)) = (self.target.shell, self.plan()?);
+        let (context, (mut plan, missing_parents)) = (self.target.context, self.plan()?);
         if !plan.differences.is_empty() {
             self.target.check_parents(&missing_parents, |parent| self.parents().any(|it| it == parent))?;
         }
-        preview::show(shell, &plan, shell.flags.dry_run)?;
+        preview::show(context, &plan, context.flags.dry_run)?;
         let mut reported = BTreeSet::new();
         self.print_overwrite_hints(&plan, &mut reported);
         if plan.differences.is_empty() {
@@ -111,18 +110,18 @@ impl<'a> Undo<'a> {
         }
         let count = apply::count(&apply::steps(&self.target.client, &plan)?);
         let effect = format!("To do: {}, in {}.", plan.summary(), plural(count, "transaction"));
-        if shell.flags.dry_run {
+        if context.flags.dry_run {
             note(&effect);
             return Ok(plan);
         }
-        shell.confirm(|| effect)?;
+        context.confirm(|| effect)?;
         // Plan again. Version checks would miss a znode that was deleted and recreated while the user was confirming.
-        if !shell.flags.yes && !plan.differences.iter().all(|it| matches!(it, Difference::Create(_))) {
+        if !context.flags.yes && !plan.differences.iter().all(|it| matches!(it, Difference::Create(_))) {
             plan = self.plan()?.0;
         }
         let mut steps = apply::steps(&self.target.client, &plan)?;
         apply::check(&self.target.client, &plan, &mut steps)?;
-        let finish = self.commands.undo(self.selection, shell.options.client_path(&self.target.path));
+        let finish = self.commands.undo(self.selection, context.options.client_path(&self.target.path));
         let done = batch::finishing(&finish, || self.write(plan, steps, &mut reported))?;
         note(&format!("Done: {}.", done.summary()));
         Ok(done)
@@ -153,7 +152,7 @@ impl<'a> Undo<'a> {
             plan = self.plan()?.0;
             steps = apply::steps(&self.target.client, &plan)?;
             let is_new = |(path, _): &(&String, _)| !done.left_out.contains_key(*path);
-            preview::print_skipped(self.target.shell, plan.left_out.iter().filter(is_new));
+            preview::print_skipped(self.target.context, plan.left_out.iter().filter(is_new));
         }
         Ok(done)
     }
@@ -161,7 +160,7 @@ impl<'a> Undo<'a> {
     /// Prints each skipped znode that `--overwrite` could restore, once, with the command for that.
     fn print_overwrite_hints(&self, plan: &Plan, reported: &mut BTreeSet<String>) {
         for (path, why) in &plan.left_out {
-            let shown = self.target.shell.options.client_path(path);
+            let shown = self.target.context.options.client_path(path);
             let command = self.old_values.of(path).and_then(|it| self.selection.overwrite(it, *why, shown));
             if let Some(command) = command.filter(|_| reported.insert(path.clone())) {
                 note(&format!(
@@ -176,7 +175,7 @@ impl<'a> Undo<'a> {
 
 /// The ancestors of the target that are gone or newer than `zxid`, the nearest first.
 fn replaced_parents<'a>(target: &'a Target<'_>, zxid: Zxid) -> impl Iterator<Item = &'a str> {
-    let root = target.shell.options.server_path("/");
+    let root = target.context.options.server_path("/");
     upwards(&target.path).skip(1).take_while(move |parent| {
         within(&root, parent).is_some()
             && !target.client.stat(parent, false).wait().is_ok_and(|stat| stat.czxid <= zxid)

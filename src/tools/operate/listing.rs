@@ -1,13 +1,12 @@
 //! Prints the output of `ringkeeper member`: each member and its state, as a table or as JSON.
 
-use ringkeeper_client::Error;
-use ringkeeper_client::{Answer, at_once};
+use ringkeeper_client::{Answer, Error, at_once};
 use ringkeeper_remote::roll::Roll;
 use ringkeeper_sys::outln;
 use ringkeeper_wire::base::ErrorCode;
 use serde_json::json;
 
-use super::roll::{EnsembleClient, LIST_REFUSED};
+use crate::ensemble::roll::{EnsembleClient, LIST_REFUSED};
 use crate::table::{self, Field};
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use ringkeeper_client::Answer;
-use ringkeeper_client::{Error, Options, Reconfig};
+use ringkeeper_client::{Answer, Error, Options, Reconfig};
 use ringkeeper_remote::ConnectArgs;
 use ringkeeper_remote::roll::{Roll, client_address};
 use ringkeeper_sys::{errln, outln};
@@ -18,9 +17,9 @@ use ringkeeper_wire::base::{ErrorCode, ServerId};
 use ringkeeper_zab::{Member, View};
 
 use super::listing::{self, Form};
-use super::roll::EnsembleClient;
 use super::steps::{Change, NextStep};
 use super::{PROGRESS, server_list, with_progress};
+use crate::ensemble::roll::EnsembleClient;
 use crate::error::{CommandError, Outcome};
 
 #[derive(Clone, Debug, Args)]
@@ -393,7 +392,7 @@ fn wait_until_safe_to_stop(args: &OkToStopArgs) -> Outcome<[Vec<i64>; 2]> {
                 let obstacles = ensemble.obstacles(&roll);
                 match obstacles.may_stop(&roll, &ids) {
                     _ if ids.is_empty() => "the first server in --server does not report its id; give its ID".into(),
-                    Err(why) => format!("without {}, {}", server_list(&ids), crate::shell::text::sanitize(&why, "")),
+                    Err(why) => format!("without {}, {}", server_list(&ids), crate::text::sanitize(&why, "")),
                     Ok(()) => {
                         obstacles.undialable.sentences().for_each(|it| errln!("warning: {it}"));
                         let remaining_voters =

@@ -8,19 +8,16 @@
 //!   recover.rs   `ringkeeper recover`: the plan and its checks; refound.rs writes it
 //!   detach.rs    `ringkeeper detach`
 //!   purge.rs     `ringkeeper purge`
-//!   roll.rs      who the members of a running ensemble are, and which are in sync
 //!   steps.rs     the next safe reconfig step towards the wanted members
 //!   member.rs    `ringkeeper member`, `ringkeeper ok-to-stop`; listing.rs prints the members
 //!   slow.rs      `ringkeeper slow`
 //!   handover.rs  `ringkeeper handover`
 //!   rejoin.rs    `ringkeeper rejoin`
-//!   admin_port.rs  the `--admin` option, and requests to admin ports
 //! ```
 //!
 //! The choice of the best surviving member for `recover` is in `ringkeeper_machines::replica`, so that the simulator
 //! can test it.
 
-pub(crate) mod admin_port;
 mod detach;
 pub(crate) mod disk;
 mod handover;
@@ -33,7 +30,6 @@ mod recover;
 mod recover_backup;
 pub(crate) mod refound;
 mod rejoin;
-pub(crate) mod roll;
 mod slow;
 mod steps;
 mod summary;
@@ -45,7 +41,6 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 pub use detach::{DetachArgs, detach};
@@ -58,22 +53,15 @@ pub use rejoin::{RejoinArgs, rejoin};
 pub(crate) use ringkeeper_remote::findings::server_list;
 pub use slow::{SlowArgs, slow};
 
+use crate::ticks::with_ticks;
+
 /// The interval between progress messages.
 const PROGRESS: Duration = Duration::from_secs(2);
 
 /// Runs `work`. While it runs, prints `doing` and the elapsed time on standard error every few seconds.
 pub(crate) fn with_progress<T>(doing: &str, work: impl FnOnce() -> T) -> T {
     let began = Instant::now();
-    std::thread::scope(|scope| {
-        // The sender is dropped when `work` returns, which ends the thread's loop.
-        let (_working, ended) = channel::<()>();
-        scope.spawn(move || {
-            while ended.recv_timeout(PROGRESS) == Err(RecvTimeoutError::Timeout) {
-                errln!("{doing}: {} s", began.elapsed().as_secs());
-            }
-        });
-        work()
-    })
+    with_ticks(PROGRESS, &mut || errln!("{doing}: {} s", began.elapsed().as_secs()), work)
 }
 
 /// Asks at the terminal whether to go on. Without a terminal it fails, and names `--yes`.

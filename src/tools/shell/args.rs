@@ -1,15 +1,18 @@
 //! The commands of `ringkeeper shell`, and their common options. Each command's own options are in its module.
 
 use clap::{Args, Subcommand};
-use ringkeeper_remote::ConnectArgs;
+use ringkeeper_remote::{AdminArg, ConnectArgs};
 
-use super::given::GivenConnection;
-use super::output::Format;
 use super::past::When;
 use super::{acl, browse, copy, grep, lock, quota, remove, show, top, watch, write};
-use crate::error::Form;
+use crate::znodes::context::CommonFlags;
+use crate::znodes::given::GivenConnection;
 
 #[derive(Debug, Args)]
+#[command(mut_arg("admin", |arg| arg.global(true).help_heading("Connection").help(
+    "A ringkeeper server's admin address, for --at, who, owner, watchers and top [default: found from --server, usually \
+     port 8080]"
+)))]
 pub struct ShellArgs {
     #[command(subcommand)]
     pub(super) command: Option<Invocation>,
@@ -17,10 +20,8 @@ pub struct ShellArgs {
     pub(super) given: GivenConnection,
     #[command(flatten)]
     pub(super) flags: CommonFlags,
-    /// A ringkeeper server's admin address, for --at, who, owner, watchers and top [default: found from --server,
-    /// usually port 8080]
-    #[arg(long, global = true, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT", help_heading = "Connection")]
-    pub(super) admin: Option<String>,
+    #[command(flatten)]
+    pub(super) admin: AdminArg,
     /// Reject every write, and accept a read-only server that has no quorum
     #[arg(long, global = true, help_heading = "Connection")]
     pub(super) read_only: bool,
@@ -41,42 +42,6 @@ pub(super) enum Invocation {
     Command(Box<Command>),
     /// Describe a command
     Help { command: Vec<String> },
-}
-
-#[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct CommonFlags {
-    /// Output format [default: table on a terminal, plain in a pipe]
-    #[arg(short, long, global = true, value_enum, value_name = "FORM", help_heading = "General")]
-    pub output: Option<Format>,
-    /// Print JSON, one object per line; the same as --output json
-    #[arg(long, global = true, conflicts_with = "output", help_heading = "General")]
-    pub json: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long, global = true, help_heading = "General")]
-    pub yes: bool,
-    /// Show what would change, and change nothing
-    #[arg(long, global = true, help_heading = "General")]
-    pub dry_run: bool,
-}
-
-impl CommonFlags {
-    pub(crate) fn format(self) -> Option<Format> {
-        self.json.then_some(Format::Json).or(self.output)
-    }
-
-    pub(crate) fn error_form(self) -> Form {
-        if self.format() == Some(Format::Json) { Form::Json } else { Form::Text }
-    }
-
-    /// The options of one line, on top of those of the whole shell.
-    pub(crate) fn over(self, base: CommonFlags) -> CommonFlags {
-        CommonFlags {
-            output: self.format().or(base.format()),
-            json: false,
-            yes: self.yes || base.yes,
-            dry_run: self.dry_run || base.dry_run,
-        }
-    }
 }
 
 #[derive(Debug, Subcommand)]

@@ -9,15 +9,13 @@ use std::{env, fs};
 
 use ringkeeper_client::Node;
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::note;
-use super::show::difference;
-use super::signals::SignalGuard;
-use super::text::unique_name;
-use crate::error::{Explain, Outcome};
+use crate::error::{Explain, Kind, Outcome};
+use crate::output::{difference, note};
+use crate::signals::SignalGuard;
+use crate::text::unique_name;
+use crate::znodes::context::Context;
 
-pub(super) fn edit(shell: &Shell, path: &str) -> Outcome {
+pub(super) fn edit(shell: &Context, path: &str) -> Outcome {
     let path = shell.path(path)?;
     let node = shell.client()?.get(&path, false).wait().about(&path)?;
     if !shell.may_write([("set", path.as_str())])? {
@@ -53,7 +51,7 @@ fn run_editor(file: &Path) -> Outcome {
     }
 }
 
-fn save(shell: &Shell, path: &str, old: &Node, mut new: Vec<u8>) -> Outcome {
+fn save(shell: &Context, path: &str, old: &Node, mut new: Vec<u8>) -> Outcome {
     // Remove the final newline that editors add.
     new.pop_if(|last| *last == b'\n' && !old.bytes().ends_with(b"\n"));
     if new == old.bytes() {

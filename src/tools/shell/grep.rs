@@ -3,14 +3,13 @@
 use clap::Args;
 use ringkeeper_sys::gzip;
 
-use super::context::Shell;
-use super::failure::{Kind, NEGATIVE_RESULT};
-use super::output::{Cell, Format, Style, note};
 use super::pattern::Pattern;
 use super::show::UNPACKED_BYTES_MAX;
-use super::text;
-use super::walk::{Walk, WalkOptions};
-use crate::error::Outcome;
+use crate::error::{Kind, NEGATIVE_RESULT, Outcome};
+use crate::output::{Cell, Format, Style, note};
+use crate::text;
+use crate::znodes::context::Context;
+use crate::znodes::walk::{Walk, WalkOptions};
 
 #[derive(Debug, Args)]
 pub(crate) struct Grep {
@@ -41,7 +40,7 @@ fn unpacked(value: Vec<u8>, path: &str) -> Vec<u8> {
     }
 }
 
-pub(super) fn grep(shell: &Shell, args: &Grep) -> Outcome {
+pub(super) fn grep(shell: &Context, args: &Grep) -> Outcome {
     let pattern = Pattern::new(&args.pattern, args.fixed, args.ignore_case)
         .map_err(|error| Kind::Usage.because(format!("{}: {error}; -F searches plain text", args.pattern)))?;
     let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());

@@ -18,15 +18,15 @@ use ringkeeper_machines::admin::recipes::is_alias;
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{self, ErrorCode, SessionId};
 
-use super::context::Shell;
-use super::failure::Kind;
 use super::job::{self, Deadlines, Job};
 use super::lock_names::{Library, Name, Purpose};
-use super::output::{Cell, note};
-use super::signals::{self, SignalGuard};
 use super::watch::{Events, reconnect};
-use super::{batch, paths, text};
-use crate::error::{CommandError, Explain, Outcome};
+use crate::error::{CommandError, Explain, Kind, Outcome};
+use crate::output::{Cell, note};
+use crate::signals::{self, SignalGuard};
+use crate::text;
+use crate::znodes::context::Context;
+use crate::znodes::{batch, paths};
 
 #[derive(Debug, Args)]
 pub(crate) struct Lock {
@@ -63,7 +63,7 @@ enum End {
     Lost(String),
 }
 
-pub(super) fn lock(shell: &Shell, args: &Lock) -> Outcome {
+pub(super) fn lock(shell: &Context, args: &Lock) -> Outcome {
     let path = shell.path(&args.claim.path)?;
     if !shell.may_write([("lock", path.as_str())])? {
         return Ok(());
@@ -78,7 +78,7 @@ pub(super) fn lock(shell: &Shell, args: &Lock) -> Outcome {
     }
 }
 
-pub(super) fn elect(shell: &Shell, claim: &Claim) -> Outcome {
+pub(super) fn elect(shell: &Context, claim: &Claim) -> Outcome {
     let path = shell.path(&claim.path)?;
     if !shell.may_write([("elect", path.as_str())])? {
         return Ok(());

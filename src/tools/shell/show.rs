@@ -1,17 +1,14 @@
-//! The shell commands `cat` and `stat`, and helpers that print the difference between two values.
-
-use std::time::Duration;
+//! The shell commands `cat` and `stat`.
 
 use clap::Args;
 use ringkeeper_client::Node;
 use ringkeeper_sys::gzip;
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::{Cell, Format, Output, Style, note};
 use super::past::When;
-use super::text::{self, as_text, sanitize};
-use crate::error::{Explain, Outcome};
+use crate::error::{Explain, Kind, Outcome};
+use crate::output::{Cell, Format, note};
+use crate::text::{self, as_text, sanitize};
+use crate::znodes::context::Context;
 
 pub(super) const UNPACKED_BYTES_MAX: usize = 64 << 20;
 
@@ -32,7 +29,7 @@ pub(crate) struct Cat {
     when: When,
 }
 
-pub(crate) fn cat(shell: &Shell, args: &Cat) -> Outcome {
+pub(crate) fn cat(shell: &Context, args: &Cat) -> Outcome {
     let out = shell.out();
     for path in &args.paths {
         let path = shell.path(path)?;
@@ -97,7 +94,7 @@ fn gunzip(packed: &[u8]) -> Outcome<Vec<u8>> {
     bytes.ok_or_else(|| Kind::Other.because("it unpacks to more than 64 MiB; pipe it into gunzip"))
 }
 
-pub(crate) fn stat(shell: &Shell, path: &str, when: &When) -> Outcome {
+pub(crate) fn stat(shell: &Context, path: &str, when: &When) -> Outcome {
     let path = shell.path(path)?;
     let stat = match when.is_past() {
         true => when.znode(shell, &path)?.stat,
@@ -119,31 +116,6 @@ pub(crate) fn stat(shell: &Shell, path: &str, when: &When) -> Outcome {
     ];
     let (keys, row): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
     shell.out().record(&keys, &row)
-}
-
-/// A unified diff, without its last line end.
-pub(crate) fn difference(old: &[u8], new: &[u8]) -> String {
-    let (Some(old), Some(new)) = (as_text(old), as_text(new)) else {
-        return format!("binary values of {} and {} bytes", old.len(), new.len());
-    };
-    let diff = similar::TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
-    let text = diff.unified_diff().missing_newline_hint(old.ends_with('\n') != new.ends_with('\n')).to_string();
-    text.trim_end_matches('\n').to_owned()
-}
-
-/// A row for a znode that differs, and below it the lines of `details`.
-pub(crate) fn print_difference(out: Output, (word, style): (&str, Style), path: &str, details: &str) -> Outcome {
-    let row = [Cell::Text(word.to_owned(), style), Cell::text(path), Cell::text(details)];
-    let is_json = out.format == Format::Json;
-    out.row(&["difference", "path", "details"], &row[..2 + usize::from(is_json)])?;
-    details.lines().filter(|_| !is_json).try_for_each(|line| {
-        let style = match line.chars().next() {
-            Some('+') => Style::Green,
-            Some('-') => Style::Red,
-            _ => Style::Dim,
-        };
-        out.line(&format!("\t{}", out.paint(style, line)))
-    })
 }
 
 #[cfg(test)]

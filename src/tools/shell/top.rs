@@ -6,16 +6,17 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use ringkeeper_client::field;
+use ringkeeper_remote::console::{Client, HotPath};
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 
-use super::context::Shell;
-use super::failure::Kind;
-use super::output::{Cell, Format, Output, Style, note, screen};
 use super::path_rates::{PathRates, sort_by_share};
-use super::server_info::{ClientInfo, HotPath, Partial, ServerInfo};
-use super::signals::{self, POLL_INTERVAL, SignalGuard};
-use super::{text, who};
-use crate::error::{CommandError, Outcome};
+use super::server_info::{Partial, ServerInfo};
+use super::who;
+use crate::error::{CommandError, Kind, Outcome};
+use crate::output::{Cell, Format, Output, Style, note, screen};
+use crate::signals::{self, POLL_INTERVAL, SignalGuard};
+use crate::text;
+use crate::znodes::context::Context;
 
 #[derive(Debug, Args)]
 pub(crate) struct Top {
@@ -102,7 +103,7 @@ impl RateMeter {
             View::Operations => self.operations(info),
             View::Clients => self.clients(info),
             View::Paths => self.paths.take(info).map(|Partial { items, warnings }| {
-                let row = |HotPath { path, reads, writes, bytes, is_family }| {
+                let row = |HotPath { path, reads, writes, bytes, is_family, .. }| {
                     let scope = Cell::text(if is_family { "children" } else { "znode" });
                     vec![Cell::Fraction(reads), Cell::Fraction(writes), Cell::text(path), size(Some(bytes)), scope]
                 };
@@ -162,11 +163,12 @@ impl RateMeter {
     fn clients(&mut self, info: &ServerInfo) -> Rows {
         let Partial { items, warnings } = info.clients()?;
         let mut rated = Vec::from_iter(items.into_iter().map(|peer| {
-            let bytes = self.rate(format!("{} bytes", peer.session), peer.bytes);
-            ([self.rate(peer.session.clone(), Some(peer.received)), bytes], peer)
+            let bytes =
+                self.rate(format!("{} bytes", peer.session), info.has_console().then_some(peer.load.bytes as i64));
+            ([self.rate(peer.session.clone(), Some(peer.load.received as i64)), bytes], peer)
         }));
         sort_by_share(&mut rated, |it| it.0);
-        let row = |([rate, bytes], peer): ([Option<f64>; 2], ClientInfo)| {
+        let row = |([rate, bytes], peer): ([Option<f64>; 2], Client)| {
             let [host, user, session, last] =
                 [&peer.host, &peer.users.join(","), &peer.session, &peer.last_op].map(|text| who::text_or_none(text));
             vec![
@@ -174,10 +176,10 @@ impl RateMeter {
                 user,
                 session,
                 fraction(rate),
-                Cell::Count(peer.queued),
+                Cell::Count(peer.load.queued as i64),
                 Cell::Fraction(peer.latency_ms),
                 last,
-                who::member(&peer),
+                who::member(peer.member.as_ref()),
                 size(bytes),
             ]
         };
@@ -206,7 +208,7 @@ pub(super) fn product(answer: &str) -> String {
     format!("{name} {}", version.split(['-', ',']).next().unwrap_or(version))
 }
 
-pub(super) fn top(shell: &Shell, args: &Top) -> Outcome {
+pub(super) fn top(shell: &Context, args: &Top) -> Outcome {
     let (info, mut meter, out) = (ServerInfo::find(shell), RateMeter::default(), shell.out());
     let interval = args.interval.max(Duration::from_millis(100));
     let _signal_guard = SignalGuard::all();
@@ -313,7 +315,7 @@ impl Drop for Screen {
 }
 
 /// Sends the word to the session's server. Without a session, uses the first address in `--server`.
-pub(super) fn word(shell: &Shell, word: &str) -> Outcome {
+pub(super) fn word(shell: &Context, word: &str) -> Outcome {
     if word.len() != 4 || !word.bytes().all(|byte| byte.is_ascii_lowercase()) {
         return Err(Kind::Usage.because("a four-letter word must have four lowercase letters, such as srvr"));
     }

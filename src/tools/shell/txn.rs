@@ -6,12 +6,12 @@ use std::io::{self, IsTerminal};
 use clap::Parser;
 use ringkeeper_client::{ANY_VERSION, Change, Done, Refusal};
 
-use super::context::Shell;
 use super::exposure::{self, Protection};
-use super::failure::Kind;
-use super::output::{Cell, note};
-use super::{prompt, signals, write};
-use crate::error::{Explain, Outcome};
+use super::{prompt, write};
+use crate::error::{Explain, Kind, Outcome};
+use crate::output::{Cell, note};
+use crate::signals;
+use crate::znodes::context::Context;
 
 #[derive(Parser)]
 #[command(multicall = true, disable_help_subcommand = true)]
@@ -30,7 +30,7 @@ enum Operation {
     },
 }
 
-pub(super) fn txn(shell: &Shell, mut lines: Vec<String>) -> Outcome {
+pub(super) fn txn(shell: &Context, mut lines: Vec<String>) -> Outcome {
     if lines.is_empty() {
         if io::stdin().is_terminal() {
             note("One operation on each line: create, set, rm, check. Ctrl-D commits them.");
@@ -76,7 +76,7 @@ fn describe(change: &Change) -> (&str, &str) {
     (verb, change.path())
 }
 
-fn parse(shell: &Shell, line: &str) -> Outcome<Option<Change>> {
+fn parse(shell: &Context, line: &str) -> Outcome<Option<Change>> {
     let words = prompt::split(line)?;
     if words.is_empty() {
         return Ok(None);

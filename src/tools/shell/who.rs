@@ -1,27 +1,28 @@
 //! The shell commands that identify clients: `who`, `owner`, `watchers` and `whoami`.
 
 use ringkeeper_machines::admin::recipes::{self, Kind};
+use ringkeeper_remote::console::Watcher;
 use ringkeeper_wire::base::{WallMs, path};
 
-use super::context::Shell;
-use super::failure::NEGATIVE_RESULT;
-use super::output::{Cell, Format, Style, note};
-use super::server_info::{ClientInfo, Scope, ServerInfo};
-use super::walk::{Visit, Walk, WalkOptions};
-use crate::error::{Explain, Outcome};
+use super::server_info::{Scope, ServerInfo};
+use crate::error::{Explain, NEGATIVE_RESULT, Outcome};
+use crate::operate::comma_separated;
+use crate::output::{Cell, Format, Style, note};
+use crate::znodes::context::Context;
+use crate::znodes::walk::{Visit, Walk, WalkOptions};
 
 /// A table cell for `text`. An empty text means that the value is unknown.
 pub(super) fn text_or_none(text: &str) -> Cell {
     if text.is_empty() { Cell::None } else { Cell::text(text) }
 }
 
-pub(super) fn member(peer: &ClientInfo) -> Cell {
-    peer.member.as_ref().map_or(Cell::None, Cell::text)
+pub(super) fn member(id: Option<&String>) -> Cell {
+    id.map_or(Cell::None, Cell::text)
 }
 
 /// Lists the owners of the ephemeral znodes at or directly below `path`. Their roles are inferred from the names that
 /// well-known recipes (locks, elections, group membership) give to znodes.
-pub(super) fn who(shell: &Shell, path: &str) -> Outcome {
+pub(super) fn who(shell: &Context, path: &str) -> Outcome {
     let (path, client) = (shell.path(path)?, shell.client()?);
     let walk = Walk::new(&client, &path, WalkOptions { depth: Some(1), data: true, ..WalkOptions::default() });
     let ephemeral = walk.filter(|visit| !visit.as_ref().is_ok_and(|visit| visit.stat.ephemeral_owner.0 == 0));
@@ -32,8 +33,8 @@ pub(super) fn who(shell: &Shell, path: &str) -> Outcome {
             note(&format!("Nobody: {path} is not ephemeral, and has no ephemeral children."));
             return Err(NEGATIVE_RESULT);
         }
-        // The path itself is ephemeral. It may be a seat, whose owner is the leader.
-        Some(0) => recipes::recognise_seat(&path),
+        // The path itself is ephemeral. It may be a leader znode, whose owner is the leader.
+        Some(0) => recipes::recognise_leader_znode(&path),
         Some(_) => recipes::recognise(&names),
     };
     let mut roles = Vec::new();
@@ -67,7 +68,7 @@ pub(super) fn who(shell: &Shell, path: &str) -> Outcome {
     shell.out().table(&keys[..columns], &roles.iter().zip(&sessions).map(row).collect::<Vec<_>>())
 }
 
-pub(super) fn owner(shell: &Shell, path: &str) -> Outcome {
+pub(super) fn owner(shell: &Context, path: &str) -> Outcome {
     let path = shell.path(path)?;
     let stat = shell.client()?.stat(&path, false).wait().about(&path)?;
     if stat.ephemeral_owner.0 == 0 {
@@ -81,7 +82,7 @@ pub(super) fn owner(shell: &Shell, path: &str) -> Outcome {
             text_or_none(&peer.host),
             Cell::Count(peer.port.into()),
             text_or_none(&peer.users.join(",")),
-            member(&peer),
+            member(peer.member.as_ref()),
             Cell::Time(WallMs(peer.since)),
         ]
     });
@@ -89,7 +90,7 @@ pub(super) fn owner(shell: &Shell, path: &str) -> Outcome {
     shell.out().record(&["session", "host", "port", "user", "member", "connected"], &row)
 }
 
-pub(super) fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome {
+pub(super) fn watchers(shell: &Context, path: &str, is_recursive: bool) -> Outcome {
     let path = shell.path(path)?;
     // Connect first, to report a connection or login error. `ServerInfo::find` would ignore it.
     shell.client()?;
@@ -100,13 +101,14 @@ pub(super) fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome
         note(&format!("No watcher of {path} was found."));
         return Err(NEGATIVE_RESULT);
     }
-    let row = |peer: &ClientInfo| {
-        vec![Cell::text(&peer.session), text_or_none(&peer.host), member(peer), text_or_none(&peer.kinds.join(","))]
+    let row = |peer: &Watcher| {
+        let kinds = comma_separated(&peer.kinds);
+        vec![Cell::text(&peer.session), text_or_none(&peer.host), member(peer.member.as_ref()), text_or_none(&kinds)]
     };
     shell.out().table(&["session", "host", "member", "kinds"], &watchers.iter().map(row).collect::<Vec<_>>())
 }
 
-pub(super) fn who_am_i(shell: &Shell) -> Outcome {
+pub(super) fn who_am_i(shell: &Context) -> Outcome {
     let ids = shell.client()?.who_am_i().wait().about("whoami, which ZooKeeper has since 3.7")?;
     let rows: Vec<_> = ids.iter().map(|id| vec![Cell::text(&id.scheme), Cell::text(&id.id)]).collect();
     shell.out().table(&["scheme", "id"], &rows)

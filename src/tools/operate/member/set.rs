@@ -9,8 +9,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use clap::Args;
-use ringkeeper_client::{Answer, at_once};
-use ringkeeper_client::{Error, Options};
+use ringkeeper_client::{Answer, Error, Options, at_once};
 use ringkeeper_remote::http;
 use ringkeeper_remote::roll::Roll;
 use ringkeeper_sys::outln;
@@ -20,9 +19,9 @@ use ringkeeper_zab::Member;
 use super::{
     Deadline, GRACE, MemberArgs, UNCHANGED, cannot_ask, change, check_client_port, parse_line, transient_reason,
 };
+use crate::ensemble::roll::EnsembleClient;
 use crate::error::Outcome;
 use crate::operate::listing::{self, Form};
-use crate::operate::roll::EnsembleClient;
 use crate::operate::steps::Change;
 use crate::operate::{comma_separated, with_progress};
 

@@ -10,16 +10,13 @@ use serde::{Deserialize, Serialize};
 use super::plan::{CopyNode, Subtree};
 use super::spool::Spool;
 use super::{CopyArgs, Location, Nodes, is_path, with_root};
-use crate::error::{Form, Outcome};
-use crate::shell::acl;
-use crate::shell::context::Shell;
-use crate::shell::failure::{Kind, NEGATIVE_RESULT};
-use crate::shell::output::Style;
+use crate::error::{Form, Kind, NEGATIVE_RESULT, Outcome};
+use crate::output::{Style, difference, print_difference};
 use crate::shell::past::{self, When};
-use crate::shell::paths::within;
-use crate::shell::show::{difference, print_difference};
-use crate::shell::text::plural;
-use crate::shell::walk::{Visit, WalkOptions};
+use crate::text::{acl_list, plural};
+use crate::znodes::context::Context;
+use crate::znodes::paths::within;
+use crate::znodes::walk::{Visit, WalkOptions};
 
 #[derive(Debug, Args)]
 pub(crate) struct Diff {
@@ -35,7 +32,7 @@ pub(crate) struct Diff {
     when: When,
 }
 
-pub(crate) fn diff(shell: &Shell, args: &Diff) -> Outcome {
+pub(crate) fn diff(shell: &Context, args: &Diff) -> Outcome {
     let target = args.target.as_ref().unwrap_or(&args.source).clone();
     let ends = CopyArgs { source: args.source.clone(), no_acl: args.no_acl || target.starts_with("dir:"), target };
     if args.when.is_past() {
@@ -58,7 +55,7 @@ fn persistent<'a>(location: &'a Location, name: &str, options: WalkOptions) -> O
 
 /// Compares the source's past state with the target. One of the two may not exist, if the znode was created or deleted
 /// since. Subtrees whose history is hidden from this user are left out on both sides, and make the command fail.
-fn diff_with_past(shell: &Shell, ends: &CopyArgs, when: &When) -> Outcome {
+fn diff_with_past(shell: &Context, ends: &CopyArgs, when: &When) -> Outcome {
     if !is_path(&ends.source) {
         return Err(Kind::Usage.because(format!(
             "{}: a zk:, dir: or json: source has no history; give a plain znode path, such as /app",
@@ -100,7 +97,7 @@ fn diff_with_past(shell: &Shell, ends: &CopyArgs, when: &When) -> Outcome {
 }
 
 /// Reads a subtree from the history. Also returns its hidden paths. All paths are relative to the subtree's root.
-fn read_past(shell: &Shell, end: &str, when: &When) -> Outcome<(Subtree, BTreeSet<String>)> {
+fn read_past(shell: &Context, end: &str, when: &When) -> Outcome<(Subtree, BTreeSet<String>)> {
     let root = shell.path(end)?;
     let (former, is_system_path) =
         (when.read(shell, &root, None)?, |path: &str| is_system(&shell.options.server_path(path)));
@@ -123,7 +120,7 @@ enum Change {
 }
 
 /// Prints nothing unless both sides can be read to their ends.
-fn print(shell: &Shell, mut old: Nodes<'_>, mut new: Nodes<'_>) -> Outcome {
+fn print(shell: &Context, mut old: Nodes<'_>, mut new: Nodes<'_>) -> Outcome {
     let mut spool = Spool::new(None);
     let (mut before, mut after) = (old.next().transpose()?, new.next().transpose()?);
     loop {
@@ -138,7 +135,7 @@ fn print(shell: &Shell, mut old: Nodes<'_>, mut new: Nodes<'_>) -> Outcome {
                     spool.push(&(path, Change::Value(difference(old.bytes(), new.bytes()))))?;
                 }
                 if !old.has_acl_of(new) {
-                    spool.push(&(path, Change::Acl(format!("-{}\n+{}", acl::list(&old.acl), acl::list(&new.acl)))))?;
+                    spool.push(&(path, Change::Acl(format!("-{}\n+{}", acl_list(&old.acl), acl_list(&new.acl)))))?;
                 }
             }
             (Some((path, _)), None) => spool.push(&(path, Change::Removed))?,

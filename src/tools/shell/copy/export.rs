@@ -14,12 +14,12 @@ use super::files::create_private;
 use super::spool::Spool;
 use super::{Location, Nodes, lines, note_ephemerals, znodes};
 use crate::error::{Explain, Outcome};
-use crate::shell::context::Shell;
-use crate::shell::output::note;
-use crate::shell::text::unique_name;
+use crate::output::note;
+use crate::text::unique_name;
+use crate::znodes::context::Context;
 
 /// Writes `file`, or standard output if it is `None`. A regular file is replaced atomically.
-pub(super) fn export(shell: &Shell, source: Nodes<'_>, target: &Location, file: Option<&Path>) -> Outcome {
+pub(super) fn export(shell: &Context, source: Nodes<'_>, target: &Location, file: Option<&Path>) -> Outcome {
     // Write through a link, a pipe or a device, instead of replacing it.
     let replaced = file.filter(|file| !file.symlink_metadata().is_ok_and(|found| !found.is_file()));
     let mut spool = Spool::new(replaced.and_then(Path::parent));

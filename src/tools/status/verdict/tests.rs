@@ -5,11 +5,11 @@ use ringkeeper_wire::phrases::{ACCESS_RULES, NOT_IN_FORCE, REFUSING, WOULD_NOT_S
 use ringkeeper_zab::View;
 use serde_json::json;
 
-use super::super::ask::Srvr;
-use super::super::observe::{Admin, match_the_rest};
 use super::super::screen;
 use super::*;
-use crate::admin::{AdminAddress, Identity};
+use crate::ensemble::ask::Srvr;
+use crate::ensemble::observe::{Admin, match_the_rest};
+use crate::ensemble::{AdminAddress, Identity};
 
 /// Builds an ensemble from one state per member. `-N` means N transactions behind, and `!` means that the disk hangs.
 fn ensemble(states: &str) -> Observed {
@@ -133,7 +133,8 @@ fn without_a_list_only_one_standalone_server_is_good() {
 fn only_a_bad_finding_of_a_console_degrades_and_its_text_stays_text() {
     for (level, condition) in [("warning", Condition::Good), ("bad", Condition::Degraded)] {
         let mut observed = ensemble("leader follower follower");
-        let health = Ok(json!({ "findings": [{ "level": level, "title": "Disk", "detail": "\x1b[2J\nGOOD" }] }));
+        let page = json!({ "findings": [{ "level": level, "title": "Disk", "detail": "\x1b[2J\nGOOD" }] });
+        let health = Ok(serde_json::from_value(page).unwrap());
         let server = &mut observed.servers[1];
         server.srvr.text = server.srvr.text.replace("abc", concat!("ringkeeper-", env!("CARGO_PKG_VERSION")));
         server.admin =

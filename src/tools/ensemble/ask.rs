@@ -1,30 +1,38 @@
-//! The individual requests that `ringkeeper status` sends to a server.
-//! Each has a hard timeout, which holds even if the server or DNS hangs.
+//! Single requests to a server. Each has a hard timeout, which holds even if the server or DNS hangs.
 
+use std::any::Any;
 use std::net::ToSocketAddrs;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use ringkeeper_client::Answer;
-use ringkeeper_client::{Cause, Client, Error, Options, field, why_no_answer};
+use ringkeeper_client::{Answer, Cause, Client, Error, Options, field, why_no_answer};
 use ringkeeper_remote::http;
 use ringkeeper_remote::http::Sender;
 use ringkeeper_wire::base::{ErrorCode, PeerAddress};
 use ringkeeper_zab::View;
 use serde_json::Value;
 
-use crate::admin::AdminAddress;
-use crate::operate::roll::read_member_list;
+use super::AdminAddress;
+use super::roll::read_member_list;
 
 /// Added to `connect_timeout`. The client needs this time to diagnose why a server closed the connection.
 const GRACE: Duration = Duration::from_millis(2500);
 
 /// Runs `ask` on a new thread, and abandons that thread if it does not finish in time.
-pub(super) fn with_hard_timeout<T: Send + 'static>(
+pub(crate) fn with_hard_timeout<T: Send + 'static>(
     options: &Options,
     server: &PeerAddress,
     ask: impl FnOnce(&Options, &PeerAddress) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
+    let answer = on_new_thread(options, server, Box::new(|options, server| Ok(Box::new(ask(options, server)?))))?;
+    Ok(*answer.downcast().expect("`ask` has returned this type"))
+}
+
+type AnyAnswer = Result<Box<dyn Any + Send>, Error>;
+type AnyRequest = Box<dyn FnOnce(&Options, &PeerAddress) -> AnyAnswer + Send>;
+
+/// This is not generic, so that the code for a thread and a channel is compiled once, and not for each caller.
+fn on_new_thread(options: &Options, server: &PeerAddress, ask: AnyRequest) -> AnyAnswer {
     let ((sender, receiver), own) = (channel(), options.at(server));
     std::thread::Builder::new()
         .spawn(move || drop(sender.send(ask(&own, &own.servers[0]))))
