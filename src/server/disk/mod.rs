@@ -16,7 +16,7 @@
 //! | `read_throttle.rs`, `write_throttle.rs` | | make background reads and bulk writes give way to the journal |
 //! | `stretches.rs` | task `journal-reader` | reads the journal for learners |
 //! | `epochs.rs`, `dynamic_config.rs` | `epochs` | a member's epochs, lists of servers and key |
-//! | `progress.rs`, `identity.rs` | `scribe` | the files `has-journal` and `identity` |
+//! | `progress.rs`, `identity.rs` | `progress-files` | the files `has-journal` and `identity` |
 //! | `loss_monitor.rs` | `data-watch` | stops the server when its files vanish |
 //! | `audit_log.rs` | `audit` | the audit log |
 //! | `writer_log.rs` | `writer-notes` | the notes on who made each transaction |

@@ -232,7 +232,7 @@ impl ProgressWriter {
         let (pending, rewound) = (Arc::new(Mutex::new(PendingWork::default())), Arc::new(News::new(executor)));
         let ((wake_sender, wakeups), (ends, ended)) = (mpsc::sync_channel(1), mpsc::channel());
         let (thread_pending, rewind_results) = (pending.clone(), rewound.clone());
-        std::thread::Builder::new().name("scribe".to_owned()).spawn(move || {
+        std::thread::Builder::new().name("progress-files".to_owned()).spawn(move || {
             let files = settings.dirs.folders().map(ProgressFile::new).collect();
             ProgressThread { settings, files, written: Ledger::default(), has_warned: false }.run(
                 &thread_pending,
