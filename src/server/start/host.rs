@@ -175,21 +175,6 @@ impl Host {
             }
         })
     }
-
-    /// Starts a thread that updates `board`. It ends when no other owner of the board is left.
-    ///
-    /// Errors: the thread cannot be started.
-    pub fn watch(self, board: &Arc<Board>) -> io::Result<()> {
-        let board = Arc::downgrade(board);
-        thread::Builder::new().name("host-facts".to_owned()).spawn(move || {
-            while let Some(board) = board.upgrade() {
-                board.publish(self.facts());
-                drop(board);
-                thread::sleep(REFRESH);
-            }
-        })?;
-        Ok(())
-    }
 }
 
 /// The lines of conf that every server has, without the two sizes (parity FL-40).
