@@ -22,7 +22,7 @@ use super::reusable::ReusableFile;
 use super::room::{SpaceMeter, is_out_of_space};
 use super::set_aside::{SetAside, rename_damaged};
 use super::write_throttle::JournalActivity;
-use crate::executor::helper::News;
+use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
 pub(super) type BackgroundDisk = TaskHandle<DiskEffect, DiskNews>;

@@ -31,8 +31,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use super::idle::IdleWaker;
-use crate::executor::helper::News;
 use crate::executor::placement;
+use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
 /// The interval at which another thread wakes the executor, to work around a glommio bug: if a timer expires just

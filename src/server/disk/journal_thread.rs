@@ -27,8 +27,8 @@ use super::advice::error_with_advice;
 use super::effects::DiskSettings;
 use super::journal_file::JournalFile;
 use super::write_throttle::JournalActivity;
-use crate::executor::helper::{News, Queue};
 use crate::executor::pinning::{JOURNAL, pin, take_role};
+use crate::executor::queues::{News, Queue};
 use crate::executor::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after all queued batches.

@@ -42,7 +42,7 @@ use super::effects::DiskSettings;
 use super::files::DataDirs;
 use super::identity::Label;
 use super::journal_file::JournalFile;
-use crate::executor::helper::News;
+use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
 impl DataDirs {

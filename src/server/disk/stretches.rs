@@ -21,7 +21,7 @@ use tokio::sync::mpsc::error::TryRecvError;
 
 use super::bulk::{BulkTasks, Job, TaskContext, TaskHandle};
 use super::files::DataDirs;
-use crate::executor::helper::News;
+use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
 pub(crate) type JournalReader = TaskHandle<StretchEffect, StretchNews>;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringkeeper_http::{CallSender, MachineCall};
 use ringkeeper_wire::base::Now;
 
-use super::helper::News;
+use super::queues::News;
 use super::wake::Wake;
 
 /// The executor's end of the control thread's calls. A turn without calls pays one load of a flag.

@@ -12,7 +12,8 @@ use ringkeeper_auth::sasl::{Ticket, TicketNews, TicketOrder};
 use ringkeeper_sys::clock;
 use ringkeeper_sys::gssapi::{Accepted, Acceptor, Context, KerberosCall, PLAIN};
 
-use super::helper::{Helper, News};
+use super::helper::Helper;
+use super::queues::News;
 use super::wake::Wake;
 use crate::clients::waiting_room::FairQueue;
 use crate::peers::MemberTickets;

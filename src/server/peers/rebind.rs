@@ -27,7 +27,7 @@ use crate::clients::keyring::Keyring;
 use crate::disk::dynamic_config::ZooCfg;
 use crate::disk::epochs::Persist;
 use crate::executor::engine::Poller;
-use crate::executor::helper::News;
+use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 use crate::listen::{IpStack, KeepAlive};
 

@@ -11,7 +11,8 @@ use std::{io, thread};
 
 use ringkeeper_wire::base::{LinkId, PeerAddress};
 
-use crate::executor::helper::{Helper, News};
+use crate::executor::helper::Helper;
+use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
 /// The reason for a lookup.

@@ -16,7 +16,7 @@ use super::tls::{Stage, member, settings};
 use super::*;
 use crate::clients::accept::TlsMode;
 use crate::disk::dynamic_config::{ZooCfg, write_key};
-use crate::executor::helper::News;
+use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
 const UNKNOWN: &str = "127.66.0.1";

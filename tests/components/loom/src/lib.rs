@@ -4,10 +4,10 @@
 //! nothing is concluded from (`JournalActivity`, the acceptor's loads).
 #![allow(dead_code, reason = "the models use only a part of these modules")]
 
-#[path = "../../../../src/server/executor/helper.rs"]
-pub mod helper;
 #[path = "../../../../src/server/executor/mailbox.rs"]
 pub mod mailbox;
+#[path = "../../../../src/server/executor/queues.rs"]
+pub mod queues;
 #[path = "../../../../src/server/executor/stop.rs"]
 pub mod stop;
 pub mod sync;
