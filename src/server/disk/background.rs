@@ -12,7 +12,7 @@ use ringkeeper_state::room::{RoomNews, RoomOrder};
 use ringkeeper_wire::base::Zxid;
 
 use super::advice::error_with_advice;
-use super::bulk::{BulkTasks, Job, TaskContext, TaskHandle};
+use super::bulk::{BulkTasks, Job, TaskContext};
 use super::bulk_file::NewFile;
 use super::effects::DiskSettings;
 use super::files::DataDirs;
@@ -22,10 +22,11 @@ use super::reusable::ReusableFile;
 use super::room::{SpaceMeter, is_out_of_space};
 use super::set_aside::{SetAside, rename_damaged};
 use super::write_throttle::JournalActivity;
+use crate::executor::helper::Helper;
 use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
-pub(super) type BackgroundDisk = TaskHandle<DiskEffect, DiskNews>;
+pub(super) type BackgroundDisk = Helper<DiskEffect, DiskNews>;
 
 /// Adds the task to `bulk`. The task slows down while `activity` shows that the journal is busy.
 pub(super) fn add(

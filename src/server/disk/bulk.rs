@@ -27,10 +27,11 @@ use std::{future, io, thread};
 
 use glommio::{Latency, Shares};
 use ringkeeper_config::EnginePreference;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
 use super::idle::IdleWaker;
+use crate::executor::helper::Helper;
 use crate::executor::placement;
 use crate::executor::queues::News;
 use crate::executor::wake::Wake;
@@ -128,30 +129,6 @@ impl TaskContext {
     }
 }
 
-/// An executor's handle of a task. When it is dropped, the task ends after the requests that it has got.
-pub(crate) struct TaskHandle<Request, Reply> {
-    requests: UnboundedSender<Request>,
-    replies: Arc<News<Reply>>,
-}
-
-impl<Request, Reply> TaskHandle<Request, Reply> {
-    pub(crate) fn submit(&self, request: Request) {
-        // The task lives as long as this sender.
-        let _ = self.requests.send(request);
-    }
-
-    pub(crate) fn has_news(&self) -> bool {
-        self.replies.has_pending()
-    }
-
-    /// All news, oldest first.
-    pub(crate) fn take_news(&self) -> Vec<Reply> {
-        let mut news = Vec::new();
-        self.replies.take(&mut news);
-        news
-    }
-}
-
 /// The tasks, before they are started.
 #[derive(Default)]
 pub(crate) struct BulkTasks {
@@ -181,11 +158,10 @@ impl BulkTasks {
         job: Job,
         executor: Arc<Wake>,
         work: impl AsyncFnOnce(TaskContext, UnboundedReceiver<Request>, Arc<News<Reply>>) + Send + 'static,
-    ) -> TaskHandle<Request, Reply> {
-        let (replies, (requests, received)) = (Arc::new(News::new(executor)), unbounded_channel());
-        let task_replies = replies.clone();
-        self.add(job, async move |context| work(context, received, task_replies).await);
-        TaskHandle { requests, replies }
+    ) -> Helper<Request, Reply> {
+        let (helper, requests, replies) = Helper::new(executor);
+        self.add(job, async move |context| work(context, requests, replies).await);
+        helper
     }
 
     /// Starts the tasks: on glommio if that may and can start. The new threads inherit the caller's CPUs.

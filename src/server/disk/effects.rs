@@ -13,7 +13,7 @@ use ringkeeper_state::room::RoomNews;
 use ringkeeper_wire::base::Zxid;
 
 use super::background::{self, BackgroundDisk};
-use super::bulk::{BulkTasks, TaskHandle};
+use super::bulk::BulkTasks;
 use super::files::DataDirs;
 use super::journal_thread::JournalThread;
 use super::loss_monitor::OpenSegment;
@@ -50,7 +50,7 @@ pub(crate) struct DiskPort {
     journal: JournalThread,
     background: BackgroundDisk,
     open_segment: Arc<OpenSegment>,
-    snapshot_checks: TaskHandle<Zxid, DiskNews>,
+    snapshot_checks: Helper<Zxid, DiskNews>,
     /// Reloads the whole state from disk, when a member has to replace the state in its memory.
     pub reloads: Helper<ReloadOrder, ReloadResult>,
     /// Writes the progress files. It also rewinds the journal.
@@ -76,8 +76,10 @@ impl DiskPort {
         let journal = JournalThread::start(settings.clone(), activity.clone(), packer, executor.clone())?;
         let dirs = settings.dirs.clone();
         Ok(DiskPort {
-            reloads: Helper::start("state-reader", executor.clone(), move |requests, replies| {
-                requests.iter().for_each(|order: ReloadOrder| replies.send([order.read(&dirs)]));
+            reloads: Helper::start("state-reader", executor.clone(), move |mut requests, replies| {
+                while let Some(order) = requests.blocking_recv() {
+                    replies.send([ReloadOrder::read(&order, &dirs)]);
+                }
             })?,
             progress_writer: ProgressWriter::start(settings.clone(), executor.clone())?,
             background: background::add(bulk, settings.clone(), activity, reusable, executor.clone()),

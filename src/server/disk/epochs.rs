@@ -111,7 +111,7 @@ pub(crate) type EpochWriter = Helper<Persist, Result<PeerNews<'static>, NotPersi
 
 /// Starts the thread; see [`Helper::start`]. `folder`: the directory of the snapshots.
 pub(crate) fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
-    Helper::start("epochs", executor, move |requests, replies| {
+    Helper::start("epochs", executor, move |mut requests, replies| {
         // `disk_full_report` names the kind of file. Each attempt that finds the disk full sends it to the replica.
         let retry_while_disk_full = |disk_full_report: RoomNews, write: &dyn Fn() -> io::Result<()>| loop {
             match write() {
@@ -123,7 +123,7 @@ pub(crate) fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWri
             }
             std::thread::sleep(RETRY_PAUSE);
         };
-        for request in requests {
+        while let Some(request) = requests.blocking_recv() {
             let news = match request {
                 Persist::Epoch(file, Epoch(epoch)) => {
                     retry_while_disk_full(RoomNews::NoneForEpoch, &|| write(&folder, file, epoch))

@@ -14,10 +14,11 @@ use ringkeeper_state::journal::packed::Stored;
 use ringkeeper_state::snapshot::{Check, SnapshotError};
 use ringkeeper_wire::base::Zxid;
 
-use super::bulk::{BulkTasks, Job, TaskContext, TaskHandle};
+use super::bulk::{BulkTasks, Job, TaskContext};
 use super::bulk_file::ReadAhead;
 use super::files::DataDirs;
 use super::read_throttle::{PAUSE_FACTOR, PAUSE_MAX, ReadThrottle};
+use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
 
 /// The task computes for at least this long between two sleeps.
@@ -29,7 +30,7 @@ pub(super) fn add(
     dirs: DataDirs,
     throttle: Arc<ReadThrottle>,
     executor: Arc<Wake>,
-) -> TaskHandle<Zxid, DiskNews> {
+) -> Helper<Zxid, DiskNews> {
     bulk.serve(Job::SnapshotCheck, executor, async move |context, mut requests, news| {
         while let Some(zxid) = context.idle(requests.recv()).await {
             let outcome = match check(&context, &throttle, dirs.snapshot_path(zxid), zxid).await {

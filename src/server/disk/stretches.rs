@@ -19,12 +19,13 @@ use ringkeeper_wire::base::LinkId;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::error::TryRecvError;
 
-use super::bulk::{BulkTasks, Job, TaskContext, TaskHandle};
+use super::bulk::{BulkTasks, Job, TaskContext};
 use super::files::DataDirs;
+use crate::executor::helper::Helper;
 use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
-pub(crate) type JournalReader = TaskHandle<StretchEffect, StretchNews>;
+pub(crate) type JournalReader = Helper<StretchEffect, StretchNews>;
 
 pub(crate) fn add(bulk: &mut BulkTasks, dirs: DataDirs, executor: Arc<Wake>) -> JournalReader {
     bulk.serve(Job::JournalRead, executor, async move |context, requests, replies| {

@@ -1,37 +1,43 @@
-//! Threads that do blocking work for an executor. A [`Helper`] takes requests in order, and wakes the executor when it
-//! has [`News`]. The journal's thread has no `Helper`: it takes its batches from a [`Queue`](super::queues::Queue).
+//! An executor's handle of a thread or task that does slow work for it.
 
 use std::io;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
+
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::queues::News;
 use super::wake::Wake;
 
-/// The executor's handle of the thread. When it is dropped, the thread ends after the requests that it has got.
+/// A helper takes requests in order, and wakes the executor when it has [`News`]. When the handle is dropped, the
+/// helper ends after the requests that it has got.
 pub(crate) struct Helper<Request, Reply> {
-    requests: mpsc::Sender<Request>,
+    requests: UnboundedSender<Request>,
     replies: Arc<News<Reply>>,
 }
 
 impl<Request: Send + 'static, Reply: Send + 'static> Helper<Request, Reply> {
-    /// Starts the thread. `work` must return when the channel of requests is closed. No executor may call this,
-    /// because the new thread inherits the caller's CPUs.
+    /// Also returns the helper's own ends of both queues. It must end when that of the requests is closed.
+    pub(crate) fn new(executor: Arc<Wake>) -> (Self, UnboundedReceiver<Request>, Arc<News<Reply>>) {
+        let (replies, (requests, received)) = (Arc::new(News::new(executor)), unbounded_channel());
+        (Helper { requests, replies: replies.clone() }, received, replies)
+    }
+
+    /// Runs `work` on a thread of its own. No executor may call this, because the new thread inherits the caller's
+    /// CPUs.
     ///
     /// Errors: the thread could not be started.
     pub(crate) fn start(
         name: &str,
         executor: Arc<Wake>,
-        work: impl FnOnce(mpsc::Receiver<Request>, Arc<News<Reply>>) + Send + 'static,
-    ) -> io::Result<Helper<Request, Reply>> {
-        let replies = Arc::new(News::new(executor));
-        let (requests, received) = mpsc::channel();
-        let thread_replies = replies.clone();
-        std::thread::Builder::new().name(name.to_owned()).spawn(move || work(received, thread_replies))?;
-        Ok(Helper { requests, replies })
+        work: impl FnOnce(UnboundedReceiver<Request>, Arc<News<Reply>>) + Send + 'static,
+    ) -> io::Result<Self> {
+        let (helper, requests, replies) = Helper::new(executor);
+        std::thread::Builder::new().name(name.to_owned()).spawn(move || work(requests, replies))?;
+        Ok(helper)
     }
 
     pub(crate) fn submit(&self, request: Request) {
-        // The thread lives as long as this sender.
+        // The helper lives as long as this sender.
         let _ = self.requests.send(request);
     }
 

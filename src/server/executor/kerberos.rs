@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
 use ringkeeper_auth::sasl::{Ticket, TicketNews, TicketOrder};
 use ringkeeper_sys::clock;
 use ringkeeper_sys::gssapi::{Accepted, Acceptor, Context, KerberosCall, PLAIN};
+use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::helper::Helper;
 use super::queues::News;
@@ -28,20 +29,24 @@ pub(crate) enum Side {
 }
 
 pub(crate) fn start<Key: Ord + Copy + Send + 'static>(side: Side, executor: Arc<Wake>) -> io::Result<Logins<Key>> {
-    Helper::start("logins", executor, move |orders, results| work(&side, &orders, &results))
+    Helper::start("logins", executor, move |orders, results| work(&side, orders, &results))
 }
 
 /// The thread's loop. It queues the orders of each connection, and runs one step of one login at a time.
-fn work<Key: Ord + Copy>(side: &Side, orders: &mpsc::Receiver<(Key, TicketOrder)>, results: &News<(Key, TicketNews)>) {
+fn work<Key: Ord + Copy>(
+    side: &Side,
+    mut orders: UnboundedReceiver<(Key, TicketOrder)>,
+    results: &News<(Key, TicketNews)>,
+) {
     let mut logins: BTreeMap<Key, Login> = BTreeMap::new();
     let mut waiting: BTreeMap<Key, VecDeque<TicketOrder>> = BTreeMap::new();
     // Logins in progress go before new logins.
     let (mut in_progress, mut new_logins) = (VecDeque::new(), FairQueue::new());
     loop {
         // Block only if no work is waiting.
-        let Ok(first) = waiting.is_empty().then(|| orders.recv()).transpose() else { return };
+        let Ok(first) = waiting.is_empty().then(|| orders.blocking_recv().ok_or(())).transpose() else { return };
         // Orders of connections that have ended are dropped. So the queue is no longer than the list of connections.
-        for (key, order) in first.into_iter().chain(orders.try_iter()) {
+        for (key, order) in first.into_iter().chain(std::iter::from_fn(|| orders.try_recv().ok())) {
             if order == TicketOrder::Forget {
                 // The connection has ended. An outgoing login that is still in `logins` never finished.
                 if let (Some(Login::Initiating(_, service)), Side::Initiates(tickets)) = (logins.remove(&key), side) {

@@ -16,8 +16,8 @@ pub(crate) type Oracle = Helper<(), bool>;
 
 /// Starts the thread that reads the file; see [`Helper::start`].
 pub(crate) fn start(path: PathBuf, asker: Arc<Wake>) -> io::Result<Oracle> {
-    Helper::start("oracle", asker, move |questions, answers| {
-        for () in questions {
+    Helper::start("oracle", asker, move |mut questions, answers| {
+        while questions.blocking_recv().is_some() {
             answers.send([says_yes(&path)]);
         }
     })

@@ -55,9 +55,9 @@ const ADDRESSES_MAX: usize = 8;
 
 /// Starts the thread that dispatches the lookups; see [`Helper::start`].
 pub(crate) fn start(asker: Arc<Wake>, lookup: Lookup) -> io::Result<Resolver> {
-    Helper::start("peer-names", asker, move |questions, answers| {
+    Helper::start("peer-names", asker, move |mut questions, answers| {
         let lookups = Arc::new(Lookups { answers, in_flight: Mutex::default(), lookup });
-        for (asker, asked) in questions {
+        while let Some((asker, asked)) = questions.blocking_recv() {
             lookups.begin(asker, asked);
         }
     })

@@ -90,8 +90,8 @@ impl TlsHandshaker {
     /// See [`Helper::start`].
     pub(crate) fn start(settings: PeerTlsSettings, core: Arc<Wake>) -> io::Result<TlsHandshaker> {
         let (dials_tls, verifies_by_default) = (settings.dials_tls, settings.host_names.is_some());
-        let threads = Helper::start("peer-greetings", core, move |jobs, results| {
-            for job in jobs {
+        let threads = Helper::start("peer-greetings", core, move |mut jobs, results| {
+            while let Some(job) = jobs.blocking_recv() {
                 let HandshakeJob { link, at, port, .. } = job;
                 let (settings, sender) = (settings.clone(), results.clone());
                 let spawned = thread::Builder::new().name("peer-greeting".to_owned()).spawn(move || {
