@@ -5,6 +5,7 @@
 //! | `start/` | turns a configuration into a running server, and stops it |
 //! | `executor/` | the event loop of one core, and the mail between cores |
 //! | `clients/` | listeners and sockets of clients |
+//! | `housekeeping.rs` | one thread for occasional work, such as reloads and periodic checks |
 //! | `listen.rs` | binds every port |
 //! | `peers/` | links to the other members |
 //! | `disk/` | the data directories, and the threads and tasks that write and read them |
@@ -44,6 +45,7 @@
 mod clients;
 mod disk;
 mod executor;
+mod housekeeping;
 mod listen;
 mod peers;
 #[cfg(test)]

@@ -1,18 +1,21 @@
 //! Holds this server's TLS keys and trusted certificates, and reloads them when their files change.
 //!
-//! A thread checks the files every second, so that certificates can be renewed without a restart. Only new connections
+//! A task checks the files every second, so that certificates can be renewed without a restart. Only new connections
 //! use the reloaded certificates. If the new files cannot be used, the old certificates stay in use and an error is
 //! logged.
 
+use std::fs;
+use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use std::{fs, io, thread};
 
 use ringkeeper_auth::tls::{Context, Settings};
 use ringkeeper_sys::clock;
+
+use crate::housekeeping::Housekeeping;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -99,35 +102,23 @@ impl Keyring {
         self.needs_test_handshake.swap(false, Ordering::Acquire)
     }
 
-    /// Starts the thread that reloads changed files. It exits when the keyring is dropped.
-    pub(crate) fn watch(self: &Arc<Keyring>, settings: Settings) -> io::Result<()> {
-        let keyring = Arc::downgrade(self);
-        let files = Context::files(&settings);
-        let mut known_stamps = self.known_stamps.clone();
-        thread::Builder::new().name("certificates".to_owned()).spawn(move || {
-            loop {
-                thread::sleep(CHECK_INTERVAL);
-                let Some(keyring) = keyring.upgrade() else { return };
-                let current_stamps = stamps(&files);
-                if current_stamps == known_stamps {
-                    continue;
-                }
-                // The operator may be in the middle of replacing several files.
-                thread::sleep(CHECK_INTERVAL);
-                known_stamps = stamps(&files);
-                if known_stamps != current_stamps {
-                    // The files are still changing. Keep the older stamps, so that the next round sees a change.
-                    known_stamps = current_stamps;
-                    continue;
-                }
+    /// Starts the task that reloads changed files.
+    pub(crate) fn watch(self: &Arc<Keyring>, settings: Settings, housekeeping: &Housekeeping) {
+        let (keyring, files) = (self.clone(), Context::files(&settings));
+        let (mut loaded_stamps, mut last_stamps) = (self.known_stamps.clone(), self.known_stamps.clone());
+        housekeeping.repeat(CHECK_INTERVAL, move || {
+            let earlier_stamps = std::mem::replace(&mut last_stamps, stamps(&files));
+            // The operator may be in the middle of replacing several files, so two checks must find the same.
+            if last_stamps != loaded_stamps && last_stamps == earlier_stamps {
+                loaded_stamps = earlier_stamps;
                 let loaded =
                     open(&settings).map(|context| *keyring.context.lock().expect("no holder panics") = context);
                 *keyring.load_error.lock().expect("no holder panics") = loaded.err();
                 keyring.log();
                 keyring.request_test_handshake();
             }
-        })?;
-        Ok(())
+            ControlFlow::Continue(())
+        });
     }
 }
 

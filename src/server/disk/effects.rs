@@ -24,6 +24,7 @@ use super::write_throttle::JournalActivity;
 use super::{packer, snapshot_check};
 use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
+use crate::housekeeping::Housekeeping;
 
 /// Settings for the data directories' disk.
 #[derive(Clone, Debug)]
@@ -67,20 +68,27 @@ impl DiskPort {
     /// caller starts.
     ///
     /// Errors: a thread could not be started.
-    pub(crate) fn start(settings: DiskSettings, bulk: &mut BulkTasks, executor: &Arc<Wake>) -> io::Result<DiskPort> {
+    pub(crate) fn start(
+        settings: DiskSettings,
+        bulk: &mut BulkTasks,
+        housekeeping: &Housekeeping,
+        executor: &Arc<Wake>,
+    ) -> io::Result<DiskPort> {
         let (activity, reusable): (Arc<JournalActivity>, Arc<ReusableFile>) = Default::default();
         let reads = &settings.read_throttle;
         let packer = settings
             .packs
             .then(|| packer::add(bulk, settings.dirs.clone(), activity.clone(), reusable.clone(), reads.clone()));
         let journal = JournalThread::start(settings.clone(), activity.clone(), packer, executor.clone())?;
-        let dirs = settings.dirs.clone();
+        let (dirs, (reloads, mut orders, replies)) = (settings.dirs.clone(), Helper::new(executor.clone()));
+        housekeeping.spawn(|workers| async move {
+            while let Some(order) = orders.recv().await {
+                let dirs = dirs.clone();
+                replies.send([workers.run(move || ReloadOrder::read(&order, &dirs)).await]);
+            }
+        });
         Ok(DiskPort {
-            reloads: Helper::start("state-reader", executor.clone(), move |mut requests, replies| {
-                while let Some(order) = requests.blocking_recv() {
-                    replies.send([ReloadOrder::read(&order, &dirs)]);
-                }
-            })?,
+            reloads,
             progress_writer: ProgressWriter::start(settings.clone(), executor.clone())?,
             background: background::add(bulk, settings.clone(), activity, reusable, executor.clone()),
             snapshot_checks: snapshot_check::add(bulk, settings.dirs, settings.read_throttle, executor.clone()),
@@ -192,7 +200,7 @@ mod tests {
             packs: false,
         };
         let mut bulk = BulkTasks::default();
-        let port = DiskPort::start(settings, &mut bulk, &Wake::new().unwrap()).unwrap();
+        let port = DiskPort::start(settings, &mut bulk, Housekeeping::for_tests(), &Wake::new().unwrap()).unwrap();
         bulk.start(ringkeeper_config::EnginePreference::Auto).unwrap();
         (port, file)
     }

@@ -2,7 +2,7 @@
 //! host names in that line are resolved again every few seconds. Established connections are kept.
 //!
 //! Ports that were removed from the line close at once, because another member on this host may need them. After a DNS
-//! change, the old listener closes only when the new address is bound. One thread handles the ports for members, and
+//! change, the old listener closes only when the new address is bound. One task handles the ports for members, and
 //! another the client ports.
 
 use std::collections::BTreeMap;
@@ -10,13 +10,14 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use ringkeeper_config::ensemble::out_of_reach;
 use ringkeeper_machines::replica::{Lists, PeerPort};
 use ringkeeper_wire::base::PeerAddress;
 use ringkeeper_zab::{ClientPorts, Member};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
 
 use super::listen::{BACKLOG, PeerPorts};
 use super::resolve::Lookup;
@@ -29,6 +30,7 @@ use crate::disk::epochs::Persist;
 use crate::executor::engine::Poller;
 use crate::executor::queues::News;
 use crate::executor::wake::Wake;
+use crate::housekeeping::Housekeeping;
 use crate::listen::{IpStack, KeepAlive};
 
 /// The pause between two attempts to bind the ports of a new line.
@@ -77,30 +79,30 @@ enum Change {
     Addresses(Vec<IpAddr>),
 }
 
-/// The event loop's handle of the two threads. It sends them each new `server.N` line, and receives the `changes`.
+/// The event loop's handle of the two tasks. It sends them each new `server.N` line, and receives the `changes`.
 pub(crate) struct Rebinder {
     zoo_cfg: Option<ZooCfg>,
     own: Member,
     /// The addresses of this member's line, as far as they are known.
     pub(super) addresses: Vec<IpAddr>,
-    for_members: Sender<Member>,
+    for_members: UnboundedSender<Member>,
     /// `None`: the ports for clients never move.
-    for_clients: Option<Sender<Member>>,
+    for_clients: Option<UnboundedSender<Member>>,
     changes: Arc<News<Change>>,
 }
 
 impl Rebinder {
     /// `bound`: the listeners for members now. `client_listeners`: the acceptor's queue.
     ///
-    /// Errors: a thread cannot be started.
+    /// Errors: the address of a listener cannot be read.
     pub(crate) fn start(
         setup: RebindSetup,
         bound: &[(PeerPort, TcpListener)],
         stack: IpStack,
-        options: ClientOptions,
-        client_listeners: Rebound,
+        (options, client_listeners): (ClientOptions, Rebound),
         executor: Arc<Wake>,
         lookup: Lookup,
+        housekeeping: &Housekeeping,
     ) -> io::Result<Rebinder> {
         let RebindSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client_ports, clients } = setup;
         let zoo_cfg = (!path.as_os_str().is_empty()).then_some(ZooCfg { path, had_wildcard });
@@ -113,9 +115,9 @@ impl Rebinder {
         let (resolved, sender) = (BTreeMap::new(), changes.clone());
         let mut members =
             MemberPorts { ports, stack, hosts, bound, resolved, lookup, changes: sender, loopback_only_lookups: 0 };
-        let for_members = spawn_rebind_thread(own.clone(), move |own, is_reconfigured| {
+        let for_members = follow_line(housekeeping, own.clone(), move |own, is_reconfigured| {
             members.update_listeners(own, is_reconfigured)
-        })?;
+        });
         // A client port can move only by a reconfiguration, or if it is bound to a host name.
         let may_move = zoo_cfg.is_some() || own.client.iter().chain(&own.secure_client).any(has_host_name);
         let [mut plain, mut tls] = clients.map(|(bound, tls_mode)| {
@@ -142,7 +144,7 @@ impl Rebinder {
             // Try both, because each port may be waiting for the other's old address.
             plain.update_listener(wanted.plain.as_ref()).and(tls.update_listener(wanted.tls.as_ref()))
         };
-        let for_clients = may_move.then(|| spawn_rebind_thread(own.clone(), update_listeners)).transpose()?;
+        let for_clients = may_move.then(|| follow_line(housekeeping, own.clone(), update_listeners));
         Ok(Rebinder { zoo_cfg, own, addresses, for_members, for_clients, changes })
     }
 
@@ -151,7 +153,7 @@ impl Rebinder {
     }
 }
 
-/// The listeners for members, as their thread knows them.
+/// The listeners for members, as their task knows them.
 struct MemberPorts {
     ports: PeerPorts,
     stack: IpStack,
@@ -293,17 +295,21 @@ impl ClientPort {
     }
 }
 
-/// Starts a thread that periodically calls `update_listeners` with this member's latest server line. The second
+/// Starts a task that periodically calls `update_listeners` with this member's latest server line. The second
 /// argument is true from a change of the line until `update_listeners` succeeds.
-fn spawn_rebind_thread(
+fn follow_line(
+    housekeeping: &Housekeeping,
     mut own: Member,
     mut update_listeners: impl FnMut(&Member, bool) -> io::Result<()> + Send + 'static,
-) -> io::Result<Sender<Member>> {
-    let (lines, receiver) = mpsc::channel::<Member>();
-    std::thread::Builder::new().name("ports".to_owned()).spawn(move || {
+) -> UnboundedSender<Member> {
+    let (lines, mut receiver) = unbounded_channel();
+    housekeeping.spawn(|workers| async move {
         let (mut is_reconfigured, mut failures) = (false, 0u32);
         loop {
-            match update_listeners(&own, is_reconfigured) {
+            let outcome;
+            (outcome, update_listeners, own) =
+                workers.run(move || (update_listeners(&own, is_reconfigured), update_listeners, own)).await;
+            match outcome {
                 Ok(()) => {
                     if std::mem::take(&mut is_reconfigured) {
                         tracing::info!(line = own.to_text(), "listening on the address in the new member list");
@@ -330,14 +336,14 @@ fn spawn_rebind_thread(
                     }
                 }
             }
-            match receiver.recv_timeout(if is_reconfigured { BIND_RETRY_PAUSE } else { LOOKUP_INTERVAL }) {
-                Ok(newer) => (own, is_reconfigured, failures) = (newer, true, 0),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
+            match timeout(if is_reconfigured { BIND_RETRY_PAUSE } else { LOOKUP_INTERVAL }, receiver.recv()).await {
+                Ok(Some(newer)) => (own, is_reconfigured, failures) = (newer, true, 0),
+                Ok(None) => return,
+                Err(_) => {}
             }
         }
-    })?;
-    Ok(lines)
+    });
+    lines
 }
 
 impl Peers {
@@ -353,7 +359,7 @@ impl Peers {
             panic!("lists are written only where they may change")
         };
         let old_line = std::mem::replace(own, lists.own.clone());
-        // The threads live as long as their senders.
+        // The tasks live as long as their senders.
         if old_line.addresses != own.addresses {
             let _ = for_members.send(own.clone());
         }

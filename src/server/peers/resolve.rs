@@ -14,6 +14,7 @@ use ringkeeper_wire::base::{LinkId, PeerAddress};
 use crate::executor::helper::Helper;
 use crate::executor::queues::News;
 use crate::executor::wake::Wake;
+use crate::housekeeping::Housekeeping;
 
 /// The reason for a lookup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,14 +54,16 @@ const LOOKUPS_MAX: usize = 64;
 /// The most addresses that are used for one name.
 const ADDRESSES_MAX: usize = 8;
 
-/// Starts the thread that dispatches the lookups; see [`Helper::start`].
-pub(crate) fn start(asker: Arc<Wake>, lookup: Lookup) -> io::Result<Resolver> {
-    Helper::start("peer-names", asker, move |mut questions, answers| {
-        let lookups = Arc::new(Lookups { answers, in_flight: Mutex::default(), lookup });
-        while let Some((asker, asked)) = questions.blocking_recv() {
+/// Starts the task that gives each lookup its thread. An executor cannot, because the threads would inherit its CPU.
+pub(crate) fn start(asker: Arc<Wake>, lookup: Lookup, housekeeping: &Housekeeping) -> Resolver {
+    let (resolver, mut questions, answers) = Helper::new(asker);
+    let lookups = Arc::new(Lookups { answers, in_flight: Mutex::default(), lookup });
+    housekeeping.spawn(|_| async move {
+        while let Some((asker, asked)) = questions.recv().await {
             lookups.begin(asker, asked);
         }
-    })
+    });
+    resolver
 }
 
 impl Lookups {

@@ -18,6 +18,7 @@ use ringkeeper_wire::base::{PeerAddress, limits};
 use super::*;
 use crate::disk::epochs;
 use crate::executor::wake::Wake;
+use crate::housekeeping::Housekeeping;
 use crate::listen::IpStack;
 use crate::peers::PeerReceiver;
 
@@ -139,7 +140,7 @@ impl Member {
         let listeners =
             bind_all(&[listener(PeerPort::Election), listener(PeerPort::Quorum)], IpStack::Ipv4, 1, || false).unwrap();
         let election = listeners[0].1.local_addr().unwrap();
-        let resolver = resolve::start(Wake::new().unwrap(), names).unwrap();
+        let resolver = resolve::start(Wake::new().unwrap(), names, Housekeeping::for_tests());
         let folder = tempfile::tempdir().unwrap();
         let epochs = epochs::start(folder.path().to_owned(), Wake::new().unwrap()).unwrap();
         let mut peers = Peers::new(listeners, resolver, callers, handshaker, epochs, None, KeepAlive::On);
@@ -505,7 +506,7 @@ fn tokens_meet_neither_clients_nor_the_drivers_own() {
 #[test]
 fn the_system_is_asked_for_names() {
     let wake: Arc<Wake> = Wake::new().unwrap();
-    let resolver = resolve::start(wake, resolve::system).unwrap();
+    let resolver = resolve::start(wake, resolve::system, Housekeeping::for_tests());
     let ask = |host: &str| {
         resolver.submit((resolve::LookupFor::Dial(LinkId(2)), PeerAddress { host: host.to_owned(), port: 99 }));
         while !resolver.has_news() {

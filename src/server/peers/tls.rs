@@ -26,6 +26,7 @@ use crate::clients::sockets::reset_on_close;
 use crate::executor::engine::Poller;
 use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
+use crate::housekeeping::Housekeeping;
 use crate::peers::PeerReceiver;
 
 /// The TLS settings of the ports for members.
@@ -87,11 +88,13 @@ type HandshakeResult = Result<Option<(Transport, bool)>, String>;
 pub(super) const NAMES_MAX: usize = 8;
 
 impl TlsHandshaker {
-    /// See [`Helper::start`].
-    pub(crate) fn start(settings: PeerTlsSettings, core: Arc<Wake>) -> io::Result<TlsHandshaker> {
+    /// Starts the task that gives each handshake its thread. An executor cannot, because the threads would inherit its
+    /// CPU.
+    pub(crate) fn start(settings: PeerTlsSettings, core: Arc<Wake>, housekeeping: &Housekeeping) -> TlsHandshaker {
         let (dials_tls, verifies_by_default) = (settings.dials_tls, settings.host_names.is_some());
-        let threads = Helper::start("peer-greetings", core, move |mut jobs, results| {
-            while let Some(job) = jobs.blocking_recv() {
+        let (threads, mut jobs, results) = Helper::new(core);
+        housekeeping.spawn(|_| async move {
+            while let Some(job) = jobs.recv().await {
                 let HandshakeJob { link, at, port, .. } = job;
                 let (settings, sender) = (settings.clone(), results.clone());
                 let spawned = thread::Builder::new().name("peer-greeting".to_owned()).spawn(move || {
@@ -103,26 +106,19 @@ impl TlsHandshaker {
                     sender.send([HandshakeDone { link, at, port, result }]);
                 });
                 if let Err(error) = spawned {
-                    results.send([HandshakeDone {
-                        link,
-                        at,
-                        port,
-                        result: Err(format!(
-                            "cannot start a handshake \
-                    thread: {error}"
-                        )),
-                    }]);
+                    let result = Err(format!("cannot start a handshake thread: {error}"));
+                    results.send([HandshakeDone { link, at, port, result }]);
                 }
             }
-        })?;
-        Ok(TlsHandshaker {
+        });
+        TlsHandshaker {
             dials_tls,
             verifies_by_default,
             threads,
             incoming_handshakes: BTreeMap::new(),
             delayed_refusals: Vec::new(),
             plain: Vec::new(),
-        })
+        }
     }
 
     /// Queues a handshake. Its result arrives within the job's timeouts.

@@ -3,7 +3,7 @@
 //! The main thread is pinned to the background CPUs, and the threads that it starts inherit them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use ringkeeper_config::live_placement::{self, Candidate, PLACEMENT_KEYS};
@@ -18,6 +18,7 @@ use super::cpu_use;
 use super::log::Log;
 use crate::executor::pinning::{self, JOURNAL, pin};
 use crate::executor::placement::Place;
+use crate::housekeeping::Housekeeping;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
@@ -67,17 +68,14 @@ impl Placer {
         Arc::new(placer)
     }
 
-    /// Starts the thread that ends overdue trials, and pins threads again. The stop signals must be blocked.
-    pub(super) fn start_checks(self: &Arc<Placer>) -> std::io::Result<()> {
-        let placer = Arc::downgrade(self);
-        let check = move || {
-            while let Some(placer) = Weak::upgrade(&placer) {
-                placer.check();
-                drop(placer);
-                std::thread::sleep(CHECK_EVERY);
+    /// Starts the task that ends overdue trials, and pins threads again.
+    pub(super) fn start_checks(self: Arc<Placer>, housekeeping: &Housekeeping) {
+        housekeeping.spawn(|_| async move {
+            loop {
+                self.check();
+                tokio::time::sleep(CHECK_EVERY).await;
             }
-        };
-        std::thread::Builder::new().name("placement".into()).spawn(check).map(drop)
+        });
     }
 
     fn check(&self) {

@@ -1,19 +1,20 @@
 //! Detects certificate problems that would break the next TLS handshake or restart, and adds them to the status
-//! reports. A thread periodically makes trial handshakes with the other members (`peers/trial.rs`). The trials
+//! reports. A task periodically makes trial handshakes with the other members (`peers/trial.rs`). The trials
 //! also decide when the default verification of host names begins (`peers/host_names.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use ringkeeper_auth::tls::PeerKind;
 use ringkeeper_http::Machines;
 use ringkeeper_state::mail::{HostFacts, SurveyKind};
 use ringkeeper_sys::clock;
+use ringkeeper_wire::base::ServerId;
 use ringkeeper_zab::{Member, View};
 
 use crate::clients::keyring::Keyring;
+use crate::housekeeping::Housekeeping;
 use crate::peers::host_names::HostNames;
 use crate::peers::trial::{self, Trial};
 
@@ -78,34 +79,36 @@ impl Certificates {
         HostFacts { first_expiring_certificate: first.map(|(_, certificate)| certificate), ..facts }
     }
 
-    /// Starts the thread for trial handshakes. It runs until all clones of `self` are dropped.
+    /// Starts the task for trial handshakes.
     pub(super) fn start_test_handshakes(
         &self,
         keyring: Arc<Keyring>,
         host_names: Option<Arc<HostNames>>,
         machines: Machines,
-    ) -> io::Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let (shared, mut known, mut due) = (Arc::downgrade(&self.last_round), Round::default(), Instant::now());
+        housekeeping: &Housekeeping,
+    ) {
+        let (shared, mut known, mut due) = (self.last_round.clone(), Round::default(), Instant::now());
         let mut pause = PAUSE_MIN;
-        let run = move || {
-            while let Some(shared) = shared.upgrade() {
-                thread::sleep(PAUSE_MIN);
+        housekeeping.spawn(|workers| async move {
+            loop {
+                tokio::time::sleep(PAUSE_MIN).await;
                 // Try at once after a certificate change or a failed handshake, and for as long as a problem is known.
                 if keyring.take_test_request() || !known.rejections.is_empty() {
                     due = Instant::now();
                 }
                 if Instant::now() >= due
-                    && let Some(round) = runtime.block_on(test_all_members(&keyring, host_names.as_deref(), &machines))
+                    && let Some((me, view)) = current_members(&machines).await
                 {
+                    let (keyring, names) = (keyring.clone(), host_names.clone());
+                    let round = workers.run(move || test_all_members(&keyring, names.as_deref(), me, &view)).await;
                     for new in round.rejections.iter().filter(|it| !known.rejections.contains(*it)) {
                         tracing::warn!(code = "RK1203", "the next TLS handshake would fail: {new}");
                     }
                     for new in round.unnamed.iter().filter(|it| !known.unnamed.contains(*it)) {
                         tracing::warn!(code = "RK1203", "members' host names are not verified yet: {new}");
                     }
-                    match host_names.as_deref().filter(|it| !it.is_enforced()) {
-                        Some(host_names) if round.have_all_passed => host_names.enforce(),
+                    match host_names.clone().filter(|it| !it.is_enforced()) {
+                        Some(host_names) if round.have_all_passed => workers.run(move || host_names.enforce()).await,
                         // Members that start together may not answer yet, so the first rounds come sooner.
                         Some(_) => pause = PAUSE_MAX.min(pause * 3 / 2),
                         None => pause = PAUSE_MAX,
@@ -114,19 +117,22 @@ impl Certificates {
                     (known, due) = (round, Instant::now() + pause);
                 }
             }
-        };
-        thread::Builder::new().name("tls-trials".to_owned()).spawn(run).map(drop)
+        });
     }
 }
 
-/// `None`: the current members are not known yet.
-async fn test_all_members(keyring: &Keyring, host_names: Option<&HostNames>, machines: &Machines) -> Option<Round> {
+/// This member's id and its list of servers. `None`: they are not known yet.
+async fn current_members(machines: &Machines) -> Option<(ServerId, View)> {
     let member = machines.replica(|replica, now, _| replica.report(SurveyKind::Host, now).member).await.ok()??;
-    let (view, context) = (View::parse(&member.view).ok()?, keyring.context());
-    let peers = view.members.values().filter(|it| it.id != member.me);
+    Some((member.me, View::parse(&member.view).ok()?))
+}
+
+fn test_all_members(keyring: &Keyring, host_names: Option<&HostNames>, me: ServerId, view: &View) -> Round {
+    let context = keyring.context();
+    let peers = view.members.values().filter(|it| it.id != me);
     let is_enforced = host_names.is_some_and(HostNames::is_enforced);
-    let test = |peer: &Member| (!peer.has_wildcard()).then(|| trial::run(&context, member.me, peer, is_enforced))?;
-    let own = trial::own_client_name(&context, member.me, &view, host_names);
+    let test = |peer: &Member| (!peer.has_wildcard()).then(|| trial::run(&context, me, peer, is_enforced))?;
+    let own = trial::own_client_name(&context, me, view, host_names);
     let trials = Vec::from_iter(peers.map(test).chain(own.map(Some)));
     let have_all_passed = !trials.is_empty() && trials.iter().all(|it| *it == Some(Trial::Passed));
     // The text quotes a peer's certificate. Limit its length and replace control characters, so that it cannot forge
@@ -140,5 +146,5 @@ async fn test_all_members(keyring: &Keyring, host_names: Option<&HostNames>, mac
             Trial::Unnamed(_) | Trial::Passed => {}
         }
     }
-    Some(round)
+    round
 }

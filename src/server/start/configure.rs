@@ -8,7 +8,6 @@ use ringkeeper_auth::sasl::Mechanism;
 use ringkeeper_auth::tls;
 use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::{Config, Placement, rewrite};
-use ringkeeper_http::Machines;
 use ringkeeper_machines::replica::{self, BootMedia, EmptyDisk, Epochs, Replica, StartTimes};
 use ringkeeper_machines::shard::{self, Pool, Shard};
 use ringkeeper_state::journal::{JournalProgress, SegmentId};
@@ -18,7 +17,6 @@ use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::{clock, durable, random};
 use ringkeeper_wire::base::{Instant, Now, Zxid};
 
-use super::affinity::Placer;
 use super::certificates::Certificates;
 use super::directories::{DataError, DirectoryState};
 use super::ensemble::{client_listeners, peer_setup};
@@ -26,7 +24,7 @@ use super::host::{Gauge, Host, user_name};
 use super::log::Log;
 use super::reload::{Reloader, Source};
 use super::serve::{Booted, ServeError, Setup, serve};
-use super::settings::{auth_rules, peer_output_bytes_max, replica_settings, shard_settings};
+use super::settings::{peer_output_bytes_max, replica_settings, shard_settings};
 use super::signals::StopSignals;
 use super::{history, http, logins};
 use crate::clients::accept::ConnectionLimits;
@@ -38,6 +36,7 @@ use crate::disk::files::DataDirs;
 use crate::disk::room::SpaceMeter;
 use crate::disk::{dynamic_config, epochs, identity};
 use crate::executor::placement::Place;
+use crate::housekeeping::Housekeeping;
 use crate::listen::IpStack;
 
 /// Runs a standalone server or a member until it is told to stop. The configuration must have been validated, and the
@@ -116,19 +115,19 @@ fn boot_and_serve(
     };
     serve(
         setup,
-        |dirs, now| {
+        |dirs, housekeeping, now| {
             // Start threads only now that the stop signals are blocked, so that no thread receives them.
             audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string().into()))?;
-            let auth = auth_rules(&config.auth);
-            http::start(config, auth, &machines, &list_words, &effective, &bounds, &boot_host.certificates)?;
-            if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on)
-                && let Err(error) =
-                    boot_host.certificates.start_test_handshakes(keyring, host_names.clone(), machines.clone())
-            {
-                tracing::warn!(code = "RK1302", %error, "cannot start the thread that checks members' certificates");
+            let certificates = &boot_host.certificates;
+            http::start(config, &machines, &list_words, &effective, &bounds, certificates, housekeeping)?;
+            if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on) {
+                certificates.start_test_handshakes(keyring, host_names.clone(), machines.clone(), housekeeping);
             }
-            watch_certificates(config, clients_keys, members_keys);
-            let read = || boot(dirs, directory_state, config, shard_count, shard_settings, now);
+            // This must not wait until clients are served, because a member may need a new certificate to join the
+            // quorum.
+            clients_keys.iter().for_each(|keyring| keyring.watch(config.client.secure.tls.clone(), housekeeping));
+            members_keys.iter().for_each(|keyring| keyring.watch(config.quorum.secure.tls.clone(), housekeeping));
+            let read = || boot(dirs, directory_state, config, shard_count, shard_settings, housekeeping, now);
             let mut booted = placer.with_executors_cpus(read).map_err(ServeError::Boot)?;
             if let Err(error) = history::start(config, &machines, &bounds, &board) {
                 tracing::warn!(code = "RK1302", %error, "cannot start the history thread: a purge may delete history");
@@ -138,36 +137,19 @@ fn boot_and_serve(
             booted.replica.on_host(boot_host.facts());
             Ok(booted)
         },
-        |replica, shards| {
+        |housekeeping, replica, shards| {
             machines.connect(replica, shards);
-            start_placement_checks(&placer, &machines);
-            reloader.start();
+            machines.show_threads(placer.clone());
+            placer.clone().start_checks(housekeeping);
+            reloader.start(housekeeping);
         },
         |_, _| audit_log.into_iter().for_each(|audit_log| audit_log.on_started()),
     )
 }
 
-/// Without the checks, a trial placement would never end. So the admin port offers none then.
-fn start_placement_checks(placer: &Arc<Placer>, machines: &Machines) {
-    match placer.start_checks() {
-        Ok(()) => machines.show_threads(placer.clone()),
-        Err(error) => tracing::warn!(code = "RK1302", %error, "cannot start the thread that checks CPU affinity"),
-    }
-}
-
 /// The present rules and the candidate rules.
 pub(super) fn access_files(config: &Config) -> [Option<Arc<ringkeeper_state::access::AccessRules>>; 2] {
     [config.access.rules.clone(), config.access.candidate_rules.clone()]
-}
-
-/// Starts the threads that reload changed certificates. They must not wait until the server serves clients, because a
-/// member may need a new certificate to join the quorum.
-fn watch_certificates(config: &Config, clients_keys: Option<Arc<Keyring>>, members_keys: Option<Arc<Keyring>>) {
-    for (keyring, tls) in [(clients_keys, &config.client.secure.tls), (members_keys, &config.quorum.secure.tls)] {
-        if let Some(Err(error)) = keyring.map(|keyring| keyring.watch(tls.clone())) {
-            tracing::warn!(code = "RK1302", %error, "cannot start the certificate reload thread: new certificates need a restart");
-        }
-    }
 }
 
 /// For a standalone server without keys, and without the threads that would outlive it.
@@ -216,17 +198,18 @@ pub(super) fn run_embedded(
     let setup = plain_setup(config, vec![Place { cpu: None, replica: true, shard: Some(0) }]);
     serve(
         Setup { stopper: Some(StopSignals::from_socket(stopper)), ..setup },
-        |dirs, now| {
+        |dirs, housekeeping, now| {
             // There is no control thread.
             let shard_settings =
                 |shard| shard::Settings { delegates_lists: false, ..shard_settings(config, None, shard, 1) };
-            let mut booted = boot(dirs, &directory_state, config, 1, shard_settings, now).map_err(ServeError::Boot)?;
+            let mut booted =
+                boot(dirs, &directory_state, config, 1, shard_settings, housekeeping, now).map_err(ServeError::Boot)?;
             // There is no history thread, so the purge must not wait for it.
             booted.replica.spare_history(false);
             booted.replica.on_host(Host::new(config, dirs, Vec::new()).facts());
             Ok(booted)
         },
-        |replica, _| calls.set(Some(replica)),
+        |_, replica, _| calls.set(Some(replica)),
         |_, _| ready(calls.take().expect("the machines are connected first")),
     )
 }
@@ -314,6 +297,7 @@ fn boot(
     config: &Config,
     shard_count: u16,
     shard_settings: impl Fn(u16) -> shard::Settings,
+    housekeeping: &Housekeeping,
     now: Now,
 ) -> Result<Booted, DataError> {
     let mut settings = replica_settings(config, shard_count);
@@ -330,7 +314,7 @@ fn boot(
         ensemble.empty_disk = EmptyDisk::IsNotNew;
     }
     // Log what the directories contained, and mark Apache's files as leftovers.
-    directory_state.record();
+    directory_state.record(housekeeping);
     sync_configuration(config);
     let media = TimedMedia {
         dirs,

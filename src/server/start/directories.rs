@@ -1,5 +1,6 @@
 //! Decides whether a server may start on its directories, before anything in them is created or changed.
 
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use ringkeeper_sys::layout::{self, Contents, HOW_TO_MOVE, LayoutError};
 use crate::disk::files::DataDirs;
 use crate::disk::identity::{self, IdentityError};
 use crate::disk::loss_monitor;
+use crate::housekeeping::Housekeeping;
 
 const JOIN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -145,7 +147,7 @@ impl DirectoryState {
     }
 
     /// Logs the findings, and takes the directories from Apache. They must be locked.
-    pub(super) fn record(&self) {
+    pub(super) fn record(&self, housekeeping: &Housekeeping) {
         if matches!(self.apache, Beside::Alone(_)) {
             tracing::warn!(
                 code = "RK1602",
@@ -155,7 +157,7 @@ impl DirectoryState {
             );
         }
         self.claim(self.apache);
-        self.claim_after_joining();
+        self.claim_after_joining(housekeeping);
         let dirs = DataDirs::new(&self.data_dir, &self.log_dir);
         Volume::of(&self.data_dir, &self.log_dir).watch_adopted(&dirs).into_iter().for_each(log_warning);
         for flag in &self.loss_flags {
@@ -172,19 +174,17 @@ impl DirectoryState {
 
     /// If this member has only Apache's files, claims the directories as soon as a leader has sent it the data. The next
     /// start does that too.
-    fn claim_after_joining(&self) {
+    fn claim_after_joining(&self, housekeeping: &Housekeeping) {
         let Beside::Alone(zxid) = self.apache else { return };
         let (state, epoch_at_start) = (self.clone(), current_epoch(&self.data_dir));
-        let wait_and_claim = move || {
+        housekeeping.repeat(JOIN_CHECK_INTERVAL, move || {
             // A member stores its leader's epoch once it has that leader's data on disk.
-            while current_epoch(&state.data_dir) <= epoch_at_start {
-                std::thread::sleep(JOIN_CHECK_INTERVAL);
+            if current_epoch(&state.data_dir) <= epoch_at_start {
+                return ControlFlow::Continue(());
             }
             state.claim(Beside::Older(zxid));
-        };
-        if let Err(error) = std::thread::Builder::new().name("apache-files".into()).spawn(wait_and_claim) {
-            tracing::warn!(code = "RK1302", %error, "cannot start the thread that blocks Apache: the next start does that");
-        }
+            ControlFlow::Break(())
+        });
     }
 
     fn claim(&self, found: Beside) {

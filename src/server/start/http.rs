@@ -8,12 +8,13 @@ use ringkeeper_config::{Config, ConsoleMode, HttpPort};
 use ringkeeper_console::Effective;
 use ringkeeper_http::HistoryBounds;
 use ringkeeper_http::{HttpListener, Keys, ListWords, Machines, Purpose};
-use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
 
 use super::certificates::Certificates;
 use super::serve::ServeError;
+use super::settings::auth_rules;
 use crate::clients::keyring::Keyring;
+use crate::housekeeping::Housekeeping;
 use crate::listen::{IpStack, KeepAlive};
 
 fn ports(config: &Config) -> impl Iterator<Item = (&HttpPort, Purpose)> {
@@ -33,16 +34,16 @@ pub(super) fn descriptors(config: &Config) -> usize {
 /// thread produces. `effective` (the current settings) and `bounds` (the history's limits) change on SIGHUP.
 pub(super) fn start(
     config: &Config,
-    auth: AuthRules,
     machines: &Machines,
     words: &ListWords,
     effective: &Effective,
     bounds: &HistoryBounds,
     certificates: &Certificates,
+    housekeeping: &Housekeeping,
 ) -> Result<(), ServeError> {
     let mut listeners = Vec::new();
     for (port, purpose) in ports(config) {
-        let Some(bound) = bind(port, purpose, IpStack::of(config), certificates)? else { continue };
+        let Some(bound) = bind(port, purpose, IpStack::of(config), certificates, housekeeping)? else { continue };
         if let (Purpose::Admin, Ok(at), true) =
             (purpose, bound.listener.local_addr(), config.console.mode != ConsoleMode::Off)
         {
@@ -51,7 +52,7 @@ pub(super) fn start(
         }
         listeners.push(bound);
     }
-    ringkeeper_http::start(listeners, machines.clone(), words, config, auth, |control| {
+    ringkeeper_http::start(listeners, machines.clone(), words, config, auth_rules(&config.auth), |control| {
         control.follow_history_bounds(bounds.clone());
         ringkeeper_console::router(control, effective.clone())
     })
@@ -64,6 +65,7 @@ fn bind(
     purpose: Purpose,
     stack: IpStack,
     certificates: &Certificates,
+    housekeeping: &Housekeeping,
 ) -> Result<Option<HttpListener>, ServeError> {
     let what = if purpose == Purpose::Admin { "the AdminServer" } else { "the Prometheus provider" };
     let listener = match stack.listen(port.address, 128, KeepAlive::On) {
@@ -89,9 +91,7 @@ fn bind(
     let mut keys: Option<Keys> = None;
     if let Some(tls) = &port.tls {
         let keyring = Arc::new(Keyring::open(tls).map_err(ServeError::Tls)?);
-        keyring
-            .watch(tls.clone())
-            .map_err(|error| ServeError::Start(format!("cannot start the certificate reload thread: {error}")))?;
+        keyring.watch(tls.clone(), housekeeping);
         certificates.add_http_keyring(keyring.clone());
         keys = Some(Box::new(move || keyring.context()));
     }

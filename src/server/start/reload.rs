@@ -1,6 +1,7 @@
-//! Handles SIGHUP. A thread rereads the configuration and passes the reloadable settings to the replica and the shards,
-//! so no executor waits for a file. Between two signals, the thread watches for edits that are not in force.
+//! Handles SIGHUP. A task rereads the configuration and passes the reloadable settings to the replica and the shards,
+//! so no executor waits for a file. Between two signals, the task watches for edits that are not in force.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request, access};
 use ringkeeper_console::Effective;
 use ringkeeper_http::{HistoryBounds, Machines, Unanswered};
+use tokio::io::AsyncReadExt;
 
 use super::affinity::Placer;
 use super::configure::access_files;
@@ -16,8 +18,9 @@ use super::drift::{Differences, Drift};
 use super::host::Board;
 use super::kerberos_files;
 use super::settings::{replica_settings, shard_settings};
-use super::signals::ReloadSignal;
+use super::signals::{ReloadSignal, SIGNAL_BYTES};
 use crate::clients::accept::ConnectionLimits;
+use crate::housekeeping::{Housekeeping, Workers};
 
 /// How often the files are compared with the configuration in force.
 const COMPARE_EVERY: Duration = Duration::from_secs(3);
@@ -35,6 +38,10 @@ pub(crate) struct Reloader {
     source: Source,
     running: Config,
     shard_count: u16,
+    drift: Drift,
+    /// How the files differed at the last comparison.
+    of_settings: Differences,
+    of_kerberos: Differences,
     pub(super) placer: Arc<Placer>,
     /// The server has loaded keys for its clients. Their keyring then reports faults of the stores.
     pub(super) has_clients_keys: bool,
@@ -56,6 +63,9 @@ impl Reloader {
             source,
             running: config.clone(),
             shard_count: plan.executors.shard_count() as u16,
+            drift: Drift::default(),
+            of_settings: Differences::default(),
+            of_kerberos: Differences::default(),
             placer: Placer::new(config, plan),
             has_clients_keys: false,
             machines: Machines::default(),
@@ -66,43 +76,47 @@ impl Reloader {
         })
     }
 
-    /// Starts the thread, which lives as long as the process. A signal that came during the start is taken now.
-    pub(crate) fn start(mut self) {
-        let start = || -> io::Result<_> {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-            std::thread::Builder::new().name("settings".to_owned()).spawn(move || {
-                let (mut drift, mut of_settings, mut of_kerberos) =
-                    (Drift::default(), Differences::default(), Differences::default());
-                while let Ok(is_signalled) = self.reload_signal.wait(COMPARE_EVERY) {
-                    if is_signalled {
-                        kerberos_files::refresh(&self.running);
-                        runtime.block_on(self.reload());
-                        drift = Drift::default();
-                    }
-                    of_settings = drift
-                        .check(&self.source.request, &self.effective, self.has_clients_keys, |new| {
-                            Ok(self.placer.reloaded(&self.running, new)?.0)
-                        })
-                        .unwrap_or(of_settings);
-                    let earlier = std::mem::replace(&mut of_kerberos, kerberos_files::differences(&self.running));
-                    for difference in of_kerberos.sentences.iter().filter(|it| !earlier.sentences.contains(it)) {
-                        tracing::warn!(code = "RK6022", "{difference}");
-                    }
-                    self.board.set_differences(Differences {
-                        sentences: [&of_settings.sentences[..], &of_kerberos.sentences].concat(),
-                        would_not_start: of_settings.would_not_start || of_kerberos.would_not_start,
-                    });
-                }
-            })
-        };
-        if let Err(error) = start() {
-            tracing::warn!(code = "RK6020", %error, "cannot start the reload thread: SIGHUP is ignored");
+    /// Starts the task. A signal that came during the start is taken now.
+    pub(crate) fn start(self, housekeeping: &Housekeeping) {
+        housekeeping.spawn(|workers| async move {
+            let Err(error) = self.run(workers).await;
+            tracing::warn!(code = "RK6020", %error, "cannot wait for SIGHUP: it is ignored");
+        });
+    }
+
+    async fn run(mut self, workers: Workers) -> io::Result<Infallible> {
+        let mut signals = self.reload_signal.stream()?;
+        loop {
+            if let Ok(signalled) = tokio::time::timeout(COMPARE_EVERY, signals.read(&mut [0; SIGNAL_BYTES])).await {
+                signalled?;
+                let read;
+                (read, self) = workers.run(move || (self.read(), self)).await;
+                self.reload(read).await;
+                self.drift = Drift::default();
+            }
+            ((), self) = workers.run(move || (self.compare_files(), self)).await;
         }
     }
 
-    async fn reload(&mut self) {
+    fn compare_files(&mut self) {
+        let reloaded = |new: &Config| Ok(self.placer.reloaded(&self.running, new)?.0);
+        if let Some(found) = self.drift.check(&self.source.request, &self.effective, self.has_clients_keys, reloaded) {
+            self.of_settings = found;
+        }
+        let earlier = std::mem::replace(&mut self.of_kerberos, kerberos_files::differences(&self.running));
+        let Reloader { of_settings, of_kerberos, .. } = &*self;
+        for difference in of_kerberos.sentences.iter().filter(|it| !earlier.sentences.contains(it)) {
+            tracing::warn!(code = "RK6022", "{difference}");
+        }
+        self.board.set_differences(Differences {
+            sentences: [&of_settings.sentences[..], &of_kerberos.sentences].concat(),
+            would_not_start: of_settings.would_not_start || of_kerberos.would_not_start,
+        });
+    }
+
+    async fn reload(&mut self, read: Result<(Reloaded, Option<ThreadPlan>), String>) {
         // Of the changed settings, `taken` apply now, and `waiting` need a restart.
-        let (Reloaded { config, taken, waiting }, plan) = match self.read() {
+        let (Reloaded { config, taken, waiting }, plan) = match read {
             Ok(reloaded) => reloaded,
             Err(why) => return tracing::error!(code = "RK6020", "SIGHUP: all settings stay as they are: {why}"),
         };
@@ -121,6 +135,7 @@ impl Reloader {
     }
 
     fn read(&self) -> Result<(Reloaded, Option<ThreadPlan>), String> {
+        kerberos_files::refresh(&self.running);
         let new = Config::load(&self.source.request).map_err(|error| error.to_string())?;
         let reloaded = self.placer.reloaded(&self.running, &new)?;
         let is_known = |text: &str| self.running.warnings.iter().any(|notice| notice.text == text);

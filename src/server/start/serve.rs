@@ -45,6 +45,7 @@ use crate::executor::placement::{self, Place};
 use crate::executor::queues::News;
 use crate::executor::stop::{HaltReason, Phase, Stop};
 use crate::executor::wake::Wake;
+use crate::housekeeping::Housekeeping;
 use crate::listen::IpStack;
 use crate::peers::{
     self, Allowed, Allowlist, BindError, PeerListen, PeerTlsSettings, Peers, RETRY_PAUSE_MS, TlsHandshaker, Unbound,
@@ -256,8 +257,8 @@ const ABANDON_TIMEOUT_MS: u64 = 1_000;
 /// - `ready` receives the bound addresses and the I/O backend, once clients are served.
 pub(super) fn serve(
     mut setup: Setup,
-    boot: impl FnOnce(&DataDirs, Now) -> Result<Booted, ServeError>,
-    connect: impl FnOnce(CallSender<Replica, replica::Effects>, Vec<CallSender<Shard, shard::Effects>>),
+    boot: impl FnOnce(&DataDirs, &Housekeeping, Now) -> Result<Booted, ServeError>,
+    connect: impl FnOnce(&Housekeeping, CallSender<Replica, replica::Effects>, Vec<CallSender<Shard, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
 ) -> Result<(), ServeError> {
     let is_embedded = setup.stopper.is_some();
@@ -278,7 +279,8 @@ pub(super) fn serve(
             "forceSync=no: writes are acknowledged without fsync, and a power failure may lose them"
         );
     }
-    let mut booted = boot(&dirs, clock::now())?;
+    let housekeeping = Housekeeping::start().map_err(cannot_start)?;
+    let mut booted = boot(&dirs, &housekeeping, clock::now())?;
     let writer_log = setup.history_settings.take().map(|it| writer_log::start(&mut booted.replica, &dirs, it));
     let writer_log = writer_log.transpose().map_err(cannot_start)?;
     // Do not unlock the directories when this function returns, because another thread may still be writing. The kernel
@@ -294,12 +296,13 @@ pub(super) fn serve(
         packs: setup.packs_journal,
         journal_cpus: setup.journal_cpus.take(),
     };
+    let listeners = (listeners, peer_listeners);
     let mut plan =
-        Plan::build(&setup, booted, listeners, peer_listeners, disk, &lock, descriptors).map_err(cannot_start)?;
+        Plan::build(&setup, booted, listeners, disk, &lock, descriptors, &housekeeping).map_err(cannot_start)?;
     plan.assignments.iter_mut().flat_map(|it| &mut it.replica).for_each(|it| it.writer_log.clone_from(&writer_log));
     let stop = plan.stop.clone();
     let monitor_handle = monitor.start(stop.clone()).map_err(cannot_start)?;
-    connect_calls(&plan, connect);
+    connect_calls(&plan, |replica, shards| connect(&housekeeping, replica, shards));
     setup.machines.show_loads(plan.assignments.iter().map(|it| it.meter.published()).collect());
     let (threads, backend) = plan.start()?;
     let (host, trimmer) = (setup.host.take(), setup.trimmer.take());
@@ -504,30 +507,24 @@ fn join_ensemble(
     wake: &Arc<Wake>,
     dirs: &DataDirs,
     bulk: &mut BulkTasks,
+    housekeeping: &Housekeeping,
 ) -> io::Result<Option<(Peers, JournalReader)>> {
     let (backlog, keepalive, stack) = (setup.backlog, setup.keepalive.into(), setup.stack);
     let options = peers::ClientOptions { backlog, keepalive, keyring: setup.keyring.clone() };
     let tickets = setup.board.tickets.get().cloned();
     let Some(setup) = &setup.peers else { return Ok(None) };
     let start = |it| {
-        peers::Rebinder::start(
-            it,
-            &peer_listeners,
-            stack,
-            options,
-            client_listeners,
-            wake.clone(),
-            peers::resolve::system,
-        )
+        let (clients, lookup) = ((options, client_listeners), peers::resolve::system);
+        peers::Rebinder::start(it, &peer_listeners, stack, clients, wake.clone(), lookup, housekeeping)
     };
     let rebinder = setup.moving.clone().map(start).transpose()?;
     let oracle = setup.oracle.clone().map(|path| peers::oracle::start(path, wake.clone())).transpose()?;
-    let handshaker = setup.manners.clone().map(|tls| TlsHandshaker::start(tls, wake.clone())).transpose()?;
+    let handshaker = setup.manners.clone().map(|tls| TlsHandshaker::start(tls, wake.clone(), housekeeping));
     let mut allowlist = Allowlist::new(setup.callers.clone());
     allowlist.list(setup.servers.clone());
     let peers = Peers::new(
         peer_listeners,
-        peers::resolve::start(wake.clone(), peers::resolve::system)?,
+        peers::resolve::start(wake.clone(), peers::resolve::system, housekeeping),
         allowlist,
         handshaker,
         epochs::start(dirs.snapshot_folder().to_path_buf(), wake.clone())?,
@@ -575,11 +572,11 @@ impl Plan {
     fn build(
         setup: &Setup,
         booted: Booted,
-        listeners: Vec<ClientListener>,
-        peer_listeners: PeerListeners,
+        (listeners, peer_listeners): (Vec<ClientListener>, PeerListeners),
         disk: DiskSettings,
         lock: &Arc<Lock>,
         descriptors: u64,
+        housekeeping: &Housekeeping,
     ) -> io::Result<Plan> {
         let places = &setup.places;
         let shard_count = booted.shards.len();
@@ -632,7 +629,7 @@ impl Plan {
         acceptor.reserve_descriptors(own_descriptors(setup));
         assignments[shard_at[0]].shard.as_mut().expect("placed above").acceptor = Some(acceptor);
         let (wake, dirs, mut bulk) = (&wakes[replica_at], disk.dirs.clone(), BulkTasks::default());
-        let ensemble = join_ensemble(setup, (peer_listeners, client_listeners), wake, &dirs, &mut bulk)?;
+        let ensemble = join_ensemble(setup, (peer_listeners, client_listeners), wake, &dirs, &mut bulk, housekeeping)?;
         let (mut peers, journal_reader) = ensemble.unzip();
         peers.iter_mut().for_each(|peers| peers.limit_output(setup.peer_output_bytes_max));
         assignments[replica_at].replica = Some(ReplicaSide {
@@ -640,7 +637,7 @@ impl Plan {
             calls: MachineCalls::new(wake),
             from_shards,
             to_shards: ShardMail::new(to_shards),
-            disk: DiskPort::start(disk, &mut bulk, wake)?,
+            disk: DiskPort::start(disk, &mut bulk, housekeeping, wake)?,
             host: setup.board.clone(),
             peers,
             journal_reader,

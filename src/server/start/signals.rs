@@ -4,6 +4,9 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tokio::net::unix::pipe;
+
+pub(super) const SIGNAL_BYTES: usize = size_of::<libc::signalfd_siginfo>();
 
 /// Receives the stop signals of the whole process. Make it before any other thread starts, because threads inherit the
 /// signal mask.
@@ -22,7 +25,7 @@ pub(crate) enum Woken {
 
 impl StopSignals {
     pub(crate) fn take() -> io::Result<StopSignals> {
-        Ok(StopSignals { signals: block_into_signalfd(&[libc::SIGINT, libc::SIGTERM], libc::SFD_NONBLOCK)? })
+        Ok(StopSignals { signals: block_into_signalfd(&[libc::SIGINT, libc::SIGTERM])? })
     }
 
     /// Treats each byte on `socket` as a stop signal, and leaves the process's signals alone.
@@ -38,7 +41,7 @@ impl StopSignals {
             match poll(&mut fds, timeout.as_ref()) {
                 Ok(0) => return Ok(Woken::TimedOut),
                 Ok(_) if fds[1].revents().is_empty() => {
-                    let mut info = [0; size_of::<libc::signalfd_siginfo>()];
+                    let mut info = [0; SIGNAL_BYTES];
                     let _ = rustix::io::read(&self.signals, &mut info);
                     return Ok(Woken::Signal);
                 }
@@ -61,23 +64,18 @@ impl AsFd for ReloadSignal {
 
 impl ReloadSignal {
     pub(crate) fn take() -> io::Result<ReloadSignal> {
-        block_into_signalfd(&[libc::SIGHUP], 0).map(ReloadSignal)
+        block_into_signalfd(&[libc::SIGHUP]).map(ReloadSignal)
     }
 
-    /// Returns false if no signal came in time. Signals that have come since the last wait count as one.
-    pub(crate) fn wait(&self, timeout: std::time::Duration) -> io::Result<bool> {
-        let timeout = rustix::event::Timespec::try_from(timeout).map_err(io::Error::other)?;
-        let mut descriptors = [rustix::event::PollFd::new(&self.0, rustix::event::PollFlags::IN)];
-        if rustix::io::retry_on_intr(|| rustix::event::poll(&mut descriptors, Some(&timeout)))? == 0 {
-            return Ok(false);
-        }
-        let mut info = [0; size_of::<libc::signalfd_siginfo>()];
-        Ok(rustix::io::retry_on_intr(|| rustix::io::read(&self.0, &mut info)).map(|_| true)?)
+    /// For a task, which reads [`SIGNAL_BYTES`] for each signal. Signals that have come since its last read count as one.
+    pub(crate) fn stream(&self) -> io::Result<pipe::Receiver> {
+        // tokio has no type for a signalfd, which is polled and read like a pipe.
+        pipe::Receiver::from_owned_fd_unchecked(self.0.try_clone()?)
     }
 }
 
 /// Blocks the signals, and returns a descriptor from which they are read.
-fn block_into_signalfd(signals: &[i32], flags: i32) -> io::Result<OwnedFd> {
+fn block_into_signalfd(signals: &[i32]) -> io::Result<OwnedFd> {
     // SAFETY: `set` is written by sigemptyset before it is read. All pointers point to it, and are used only during
     // the call. A null old mask is allowed. The returned descriptor is new, has no other owner, and is checked
     // first.
@@ -91,7 +89,7 @@ fn block_into_signalfd(signals: &[i32], flags: i32) -> io::Result<OwnedFd> {
         if errno != 0 {
             return Err(io::Error::from_raw_os_error(errno));
         }
-        let fd = libc::signalfd(-1, &set, libc::SFD_CLOEXEC | flags);
+        let fd = libc::signalfd(-1, &set, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK);
         if fd < 0 {
             return Err(io::Error::last_os_error());
         }

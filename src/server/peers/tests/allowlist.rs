@@ -53,9 +53,9 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
         let wake = Wake::new().unwrap();
         let client_listeners = Arc::new(News::new(wake.clone()));
         let options = ClientOptions { backlog: 1, keepalive: KeepAlive::Off, keyring: Err(String::new()) };
-        peers.with_rebinder(Some(
-            Rebinder::start(setup, &bound, IpStack::Ipv4, options, client_listeners, wake, names).unwrap(),
-        ))
+        let (clients, housekeeping) = ((options, client_listeners), Housekeeping::for_tests());
+        let rebinder = Rebinder::start(setup, &bound, IpStack::Ipv4, clients, wake, names, housekeeping);
+        peers.with_rebinder(Some(rebinder.unwrap()))
     })
 }
 

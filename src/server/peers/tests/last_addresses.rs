@@ -33,7 +33,7 @@ fn names(name: &str) -> io::Result<Vec<IpAddr>> {
 fn after_one_dial(name: &'static str, networks: Option<Vec<ipnet::IpNet>>) -> (Member, TcpListener, u16) {
     publish(name, Record::At(21));
     let mut member = Member::with(Allowlist::new(Allowed { hosts: vec![name.into()], networks }));
-    member.peers.resolver = resolve::start(Wake::new().unwrap(), names).unwrap();
+    member.peers.resolver = resolve::start(Wake::new().unwrap(), names, Housekeeping::for_tests());
     let listener = TcpListener::bind("127.0.0.21:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     member.dial(2, &[(name, port)], TIMEOUT_MS);

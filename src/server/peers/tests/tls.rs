@@ -40,7 +40,10 @@ fn detecting(settings: &Settings, stage: Stage, detection_ms: u64) -> Member {
     let keyring = Arc::new(Keyring::open(settings).unwrap_or_else(|why| panic!("{why}")));
     let (dials_tls, accepts_plain) = (stage != Stage::AcceptsTls, stage != Stage::TlsOnly);
     let tls_settings = PeerTlsSettings { keyring, host_names: None, dials_tls, accepts_plain, detection_ms };
-    Member::with_tls(callers("127.0.0.1"), Some(TlsHandshaker::start(tls_settings, Wake::new().unwrap()).unwrap()))
+    Member::with_tls(
+        callers("127.0.0.1"),
+        Some(TlsHandshaker::start(tls_settings, Wake::new().unwrap(), Housekeeping::for_tests())),
+    )
 }
 
 fn secure(key: &str) -> Member {
