@@ -231,8 +231,6 @@ pub struct AuthConfig {
     /// A client must authenticate with one of these schemes before any other request. Empty = not
     /// enforced.
     pub enforce_auth_schemes: Vec<String>,
-    /// Has no effect: ACLs are checked when a write is ordered, never before it is queued.
-    pub enable_eager_acl_check: bool,
     /// Hard quota limits refuse writes.
     pub enforce_quota: bool,
     /// The rules that map Kerberos principals to user names. An error stops the start only if clients log in by
@@ -262,7 +260,6 @@ impl Default for AuthConfig {
             sasl_anybody: None,
             keeps_sasl_failed: false,
             enforce_auth_schemes: Vec::new(),
-            enable_eager_acl_check: false,
             enforce_quota: false,
             name_rules: Ok(NameRules::default()),
             kerberos_realm: None,

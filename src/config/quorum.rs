@@ -59,10 +59,6 @@ pub struct QuorumConfig {
     pub observer_reconnect_delay_ms: u64,
     pub observer_election_delay_ms: u64,
     pub multi_address_enabled: bool,
-    /// Has no effect: no address is probed.
-    pub multi_address_reachability_check_enabled: bool,
-    /// Has no effect either.
-    pub multi_address_reachability_check_timeout_ms: u32,
     /// With two voters: the file that says whether this member may continue alone.
     pub oracle_path: Option<PathBuf>,
     /// Committed proposals kept in memory for DIFF, at least 500.
@@ -72,10 +68,6 @@ pub struct QuorumConfig {
     pub force_snapshot_sync: bool,
     pub standalone_enabled: bool,
     pub reconfig_enabled: bool,
-    /// Has no effect: TCP_NODELAY is always on.
-    pub leader_nodelay: bool,
-    /// Has no effect either.
-    pub follower_nodelay: bool,
     /// SASL authentication between members; `None` = off.
     pub guard: Option<GuardSettings>,
     pub secure: SecureQuorumConfig,
@@ -156,16 +148,12 @@ impl Default for QuorumConfig {
             observer_reconnect_delay_ms: 0,
             observer_election_delay_ms: 200,
             multi_address_enabled: false,
-            multi_address_reachability_check_enabled: true,
-            multi_address_reachability_check_timeout_ms: 1000,
             oracle_path: None,
             commit_log_count: 500,
             snapshot_size_factor: Some(0.33),
             force_snapshot_sync: false,
             standalone_enabled: true,
             reconfig_enabled: false,
-            leader_nodelay: true,
-            follower_nodelay: true,
             guard: None,
             secure: SecureQuorumConfig::default(),
             election_hold_ms: limits::ELECTION_HOLD_MS,
