@@ -149,7 +149,11 @@ fn disabled_feature_of(key: &str, draft: &Draft) -> Option<&'static str> {
         ("metricsProvider.ssl.", http.prometheus && http.metrics_tls_port.is_some(), "metricsProvider.httpsPort"),
         ("metricsProvider.", http.prometheus, "metricsProvider.className"),
         ("audit.impl.", config.audit.is_on, "audit.enable=true"),
-        ("DigestAuthenticationProvider.", config.auth.digest_enabled, "DigestAuthenticationProvider.enabled=true"),
+        (
+            "DigestAuthenticationProvider.",
+            config.auth.rules.digest_enabled,
+            "DigestAuthenticationProvider.enabled=true",
+        ),
         ("kerberos.canonicalizeHostNames", draft.login.members.is_on, "quorum.auth.enableSasl=true"),
     ];
     features.into_iter().find(|it| key.starts_with(it.0)).filter(|it| !it.1).map(|it| it.2)
@@ -182,7 +186,7 @@ fn resolve_dependent_settings(draft: &mut Draft, outside: &dyn Outside) -> Vec<C
     errors.extend(login::resolve(draft, outside).err());
     errors.extend(parsers::resolve_enforced_schemes(draft).err());
     // The leader checks all ACLs, also those of clients on a TLS port that a reconfig adds later.
-    draft.config.auth.x509_enabled |= draft.config.client.secure.stands_by;
+    draft.config.auth.rules.x509_enabled |= draft.config.client.secure.stands_by;
     warn_of_unsafe(draft);
     report_capped_segments(draft);
     login::resolve_quorum_sasl_hosts(draft);
@@ -305,7 +309,7 @@ fn report_capped_segments(draft: &mut Draft) {
 }
 
 fn warn_of_unsafe(draft: &mut Draft) {
-    if draft.config.auth.skip_acl {
+    if draft.config.auth.rules.skip_acl {
         let place = place_of(draft, "skipACL");
         draft.warn(&place, "skipACL=yes: every client may read and change everything; remove it to have ACLs checked");
     }

@@ -348,14 +348,14 @@ pub static KEYS: &[Key] = &[
 
     // Authentication and authorisation: CF-130 to CF-153.
     key("authProvider.*", Property, "", Honoured(Judged(parsers::auth_provider)), "enable an additional built-in authentication scheme, by the name of ZooKeeper's provider class"),
-    key("DigestAuthenticationProvider.enabled", Property, "true", Honoured(Flag(|d, v| d.config.auth.digest_enabled = v)), "enable the digest authentication scheme"),
-    key("DigestAuthenticationProvider.superDigest", Property, "", Honoured(Text(|d, v| d.config.auth.super_digest = (!v.is_empty()).then(|| v.to_owned()))), "digest identity of the super user, who bypasses all ACLs: super:<base64 hash>"),
+    key("DigestAuthenticationProvider.enabled", Property, "true", Honoured(Flag(|d, v| d.config.auth.rules.digest_enabled = v)), "enable the digest authentication scheme"),
+    key("DigestAuthenticationProvider.superDigest", Property, "", Honoured(Text(|d, v| d.config.auth.rules.super_digest = (!v.is_empty()).then(|| v.to_owned()))), "digest identity of the super user, who bypasses all ACLs: super:<base64 hash>"),
     key("DigestAuthenticationProvider.digestAlg", Property, "SHA1", Honoured(Judged(parsers::digest_alg)), "hash algorithm of the digest scheme"),
-    key("X509AuthenticationProvider.superUser", Property, "", Honoured(Text(|d, v| d.config.auth.x509_super = (!v.is_empty()).then(|| v.to_owned()))), "certificate subject of the super user in X500Principal format, for example CN=admin"),
+    key("X509AuthenticationProvider.superUser", Property, "", Honoured(Text(|d, v| d.config.auth.rules.x509_super = (!v.is_empty()).then(|| v.to_owned()))), "certificate subject of the super user in X500Principal format, for example CN=admin"),
     key("IPAuthenticationProvider.usexforwardedfor", Property, "false", Honoured(Flag(|d, v| d.config.http.trusts_forwarded_for = v)), "the AdminServer trusts the X-Forwarded-For header for the ip scheme"),
     key("SASLAuthenticationProvider.superPassword", Property, "", Honoured(Text(login::super_password)), "password of the SASL user super; overrides the JAAS file"),
     key("superUser*", Property, "", Honoured(Judged(login::super_user)), "SASL user who is a super user; name more with superUser.a, superUser.b and so on"),
-    key("letAnySaslUserDoX", Property, "", Honoured(Text(|d, v| d.config.auth.sasl_anybody = (!v.is_empty()).then(|| v.to_owned()))), "id that matches every SASL user in an ACL"),
+    key("letAnySaslUserDoX", Property, "", Honoured(Text(|d, v| d.config.auth.rules.sasl_anybody = (!v.is_empty()).then(|| v.to_owned()))), "id that matches every SASL user in an ACL"),
     key("allowSaslFailedClients", Property, "false", Honoured(Flag(|d, v| d.config.auth.keeps_sasl_failed = v)), "keep a client connected, unauthenticated, after its SASL login fails"),
     key("sessionRequireClientSASLAuth", Property, "false", Honoured(Judged(parsers::requires_sasl)), "require every client to log in with SASL"),
     key("enforce.auth.enabled", Property, "false", Honoured(Judged(parsers::enforce_auth_enabled)), "require every client to authenticate with one of enforce.auth.schemes"),

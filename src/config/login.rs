@@ -155,7 +155,7 @@ pub(super) fn super_user(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     if !rest.is_empty() && !rest.starts_with('.') {
         draft.warn(&setting.place, format!("{} has no effect; write superUser.{rest}", setting.key));
     } else if !setting.value.is_empty() {
-        draft.config.auth.sasl_supers.push(setting.value.clone());
+        draft.config.auth.rules.sasl_supers.push(setting.value.clone());
     }
     Ok(())
 }
@@ -265,7 +265,7 @@ fn resolve_clients(draft: &mut Draft, keys: &LoginKeys, file: Option<&LoginFile>
         (Mechanism::Kerberos(_), _) => draft.config.refusals.extend_from_slice(&keys.kerberos_refusals),
         _ => {}
     }
-    if !draft.config.auth.sasl_enabled {
+    if !draft.config.auth.rules.sasl_enabled {
         let text = "clients can log in by SASL, but no ACL can name them; add \
                     authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
         draft.warn(&file.setting_place, text);

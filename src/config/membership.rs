@@ -171,7 +171,7 @@ fn resolve_ensemble(
     }
     keep_ipv6(draft, &own, outside);
     // As in Apache, any member's TLS port makes `x509` a known scheme, because the leader checks all ACLs.
-    draft.config.auth.x509_enabled |= lines.members.values().any(|member| member.secure_client.is_some());
+    draft.config.auth.rules.x509_enabled |= lines.members.values().any(|member| member.secure_client.is_some());
     let secure = &mut draft.config.client.secure;
     secure.stands_by =
         draft.config.quorum.reconfig_enabled && !secure.is_on() && secure.tls.key_store.location.is_some();

@@ -12,7 +12,7 @@ use ringkeeper_auth::sasl::{NameRules, Principals};
 use ringkeeper_auth::tls;
 use ringkeeper_state::access::{AccessMode, AccessRules};
 use ringkeeper_state::session::Passwords;
-use ringkeeper_state::tree::auth::DigestAlg;
+use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_state::words::{KeeperFlags, Whitelist};
 use ringkeeper_wire::base::Allowance;
 use ringkeeper_wire::base::{ErrorCode, limits};
@@ -196,18 +196,8 @@ pub struct RequestThrottleConfig {
 /// Access control: ACL switches, the digest scheme, forced authentication, quotas.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuthConfig {
-    /// Every ACL check passes.
-    pub skip_acl: bool,
-    /// The digest scheme exists.
-    pub digest_enabled: bool,
-    /// Hash of the digest scheme.
-    pub digest_algorithm: DigestAlg,
-    /// The super user's digest identity, `super:<base64>`.
-    pub super_digest: Option<String>,
-    /// The scheme x509 exists.
-    pub x509_enabled: bool,
-    /// The certificate subject of the super user.
-    pub x509_super: Option<String>,
+    /// The schemes that exist, the super users, and whether ACLs are checked.
+    pub rules: AuthRules,
     /// The login by SASL; `None`: no client can log in.
     pub login: Option<LoginSection>,
     /// How Kerberos' principals become names; the default realm is the system's.
@@ -220,12 +210,6 @@ pub struct AuthConfig {
     pub ensemble_names: Vec<String>,
     /// How the passwords of sessions are made.
     pub passwords: Passwords,
-    /// The scheme sasl exists.
-    pub sasl_enabled: bool,
-    /// The super users.
-    pub sasl_supers: Vec<String>,
-    /// The id in an ACL that stands for every user.
-    pub sasl_anybody: Option<String>,
     /// A client whose SASL login fails stays connected, without that identity.
     pub keeps_sasl_failed: bool,
     /// A client must authenticate with one of these schemes before any other request. Empty = not
@@ -243,21 +227,13 @@ pub struct AuthConfig {
 impl Default for AuthConfig {
     fn default() -> Self {
         AuthConfig {
-            skip_acl: false,
-            digest_enabled: true,
-            digest_algorithm: DigestAlg::Sha1,
-            super_digest: None,
-            x509_enabled: false,
-            x509_super: None,
+            rules: AuthRules::default(),
             login: None,
             principals: Principals::default(),
             kerberos_config: None,
             ensemble_enabled: false,
             ensemble_names: Vec::new(),
             passwords: Passwords::default(),
-            sasl_enabled: false,
-            sasl_supers: Vec::new(),
-            sasl_anybody: None,
             keeps_sasl_failed: false,
             enforce_auth_schemes: Vec::new(),
             enforce_quota: false,

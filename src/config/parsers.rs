@@ -155,8 +155,8 @@ pub(super) fn election_alg(_: &mut Draft, setting: &Setting) -> ConfigResult {
 pub(super) fn auth_provider(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     match setting.value.strip_prefix("org.apache.zookeeper.server.auth.").unwrap_or_default() {
         "DigestAuthenticationProvider" | "IPAuthenticationProvider" => {}
-        "X509AuthenticationProvider" => draft.config.auth.x509_enabled = true,
-        "SASLAuthenticationProvider" => draft.config.auth.sasl_enabled = true,
+        "X509AuthenticationProvider" => draft.config.auth.rules.x509_enabled = true,
+        "SASLAuthenticationProvider" => draft.config.auth.rules.sasl_enabled = true,
         "EnsembleAuthenticationProvider" => draft.config.auth.ensemble_enabled = true,
         "KeyAuthenticationProvider" => {
             let text = "the scheme key is ZooKeeper's example provider and is not supported, so its clients are refused; use digest";
@@ -210,7 +210,7 @@ pub(super) fn read_session_secret(draft: &mut Draft, outside: &dyn Outside) -> C
 }
 
 pub(super) fn digest_alg(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.config.auth.digest_algorithm = DigestAlg::from_name(&setting.value).ok_or_else(|| {
+    draft.config.auth.rules.digest_alg = DigestAlg::from_name(&setting.value).ok_or_else(|| {
         setting.wrong("is not a supported hash", "write one of SHA-1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256, SHA3-224, SHA3-256, SHA3-384, SHA3-512")
     })?;
     Ok(())
@@ -237,7 +237,7 @@ pub(super) fn enforce_auth_schemes(draft: &mut Draft, setting: &Setting) -> Conf
 
 /// This setting is unsafe, so `assemble.rs` warns of it at every start.
 pub(super) fn skip_acl(draft: &mut Draft, on: bool) {
-    draft.config.auth.skip_acl = on;
+    draft.config.auth.rules.skip_acl = on;
 }
 
 /// Turning this off is unsafe, so `assemble.rs` warns of it at every start.
@@ -389,12 +389,13 @@ pub(super) fn resolve_enforced_schemes(draft: &mut Draft) -> ConfigResult {
     for scheme in names.split(',').map(str::trim) {
         let (is_enabled, remedy) = match scheme {
             "ip" => (true, ""),
-            "digest" => {
-                (auth.digest_enabled, "remove DigestAuthenticationProvider.enabled=false, or enforce another scheme")
-            }
-            "x509" => (auth.x509_enabled, "add secureClientPort, or enforce another scheme"),
+            "digest" => (
+                auth.rules.digest_enabled,
+                "remove DigestAuthenticationProvider.enabled=false, or enforce another scheme",
+            ),
+            "x509" => (auth.rules.x509_enabled, "add secureClientPort, or enforce another scheme"),
             "sasl" => (
-                auth.sasl_enabled,
+                auth.rules.sasl_enabled,
                 "add authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider, or enforce another scheme",
             ),
             _ => {

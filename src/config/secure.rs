@@ -161,7 +161,7 @@ pub(super) fn resolve(draft: &mut Draft) -> ConfigResult {
     let place = config.config_file.clone().map(Place::File);
     let (http, flag) = (&mut draft.http, draft.revocation_flag.as_ref());
     let (for_clients, for_members) = (&config.client.secure.tls, &config.quorum.secure.tls);
-    config.auth.x509_enabled |= config.client.secure.is_on();
+    config.auth.rules.x509_enabled |= config.client.secure.is_on();
     let has_admin = http.admin_enabled != Some(false);
     let admin_shares_client_tls = has_admin && http.admin_uses_client_tls;
     if config.client.secure.is_on() || admin_shares_client_tls {

@@ -137,7 +137,6 @@ pub fn start(
     machines: Machines,
     words: &ListWords,
     config: &Config,
-    auth: AuthRules,
     pages: impl Fn(&Control) -> Router,
 ) -> io::Result<()> {
     let admin_port =
@@ -146,7 +145,7 @@ pub fn start(
         admin_key: Arc::new(admin_port.and_then(|port| operator::AdminKey::create(&config.journal.data_dir, port))),
         machines,
         config: Arc::new(config.clone()),
-        auth: Arc::new(auth),
+        auth: Arc::new(config.auth.rules.clone()),
         sasl: Arc::new(sasl::SaslLogins::open(config).map_err(io::Error::other)?),
         scrapes: Arc::new(scrape::Scrapes::new(&config.http)),
         scanner: Arc::default(),

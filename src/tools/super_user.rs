@@ -62,9 +62,9 @@ fn line_to_append(zoo_cfg: &Path, digest: impl Fn(DigestAlg) -> String) -> Resul
     let bytes = fs::read(zoo_cfg).map_err(path_error(zoo_cfg))?;
     // Ignore errors in other settings: the file may be unfinished, or meant for another host.
     let config = assemble_all(&Request::file(zoo_cfg), &Machine).0;
-    let (wanted, name) = (digest(config.auth.digest_algorithm), zoo_cfg.display());
+    let (wanted, name) = (digest(config.auth.rules.digest_alg), zoo_cfg.display());
     let text = format!("{}{KEY}={wanted}\n", if bytes.ends_with(b"\n") { "" } else { "\n" });
-    match config.auth.super_digest {
+    match config.auth.rules.super_digest {
         Some(existing) if existing == wanted => Ok(String::new()),
         Some(_) => {
             let place = config.effective.iter().find(|it| it.key == KEY).and_then(|it| it.place.as_ref());

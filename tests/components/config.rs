@@ -270,9 +270,9 @@ fn native_booleans_are_strict_and_property_booleans_lenient() {
         vec!["/c/zoo.cfg:3: digest.enabled=yes is read as false, as ZooKeeper does; write true or false"]
     );
     // Texts that must match exactly.
-    assert!(good("skipACL=YES").auth.skip_acl.eq(&false));
+    assert!(good("skipACL=YES").auth.rules.skip_acl.eq(&false));
     let open = good("skipACL=yes\nforceSync=no");
-    assert!(open.auth.skip_acl && !open.journal.force_sync);
+    assert!(open.auth.rules.skip_acl && !open.journal.force_sync);
     assert!(warnings(&open)[0].starts_with("/c/zoo.cfg:3: skipACL=yes: every client"));
     assert!(warnings(&open)[1].starts_with("/c/zoo.cfg:4: forceSync=no: acknowledged writes can be lost"));
     assert!(good("forceSync=No").journal.force_sync && good("leaderServes=NO").quorum.leader_serves);
@@ -312,7 +312,7 @@ fn special_values_mean_what_they_mean_in_zookeeper() {
     assert_eq!(good("preAllocSize=16384").journal.segment_bytes(), 16 << 20);
     assert_eq!((config.quorum.commit_log_count, config.quorum.snapshot_size_factor), (500, None));
     assert_eq!(good("autopurge.purgeInterval=90m").journal.purge_interval_ms, 5_400_000);
-    assert_eq!(good("DigestAuthenticationProvider.digestAlg=sha3-256").auth.digest_algorithm, DigestAlg::Sha3_256);
+    assert_eq!(good("DigestAuthenticationProvider.digestAlg=sha3-256").auth.rules.digest_alg, DigestAlg::Sha3_256);
     assert!(!good("extendedTypesEnabled=false").znode.keeps_ttl_znodes());
     assert!(good("extendedTypesEnabled=true").znode.apache_keeps_ttl_znodes());
     assert_eq!(good("tickTime=2000").client.max_session_timeout_ms, 40_000);
@@ -674,7 +674,7 @@ fn a_secured_apache_server_is_understood() {
     assert_eq!((&*secure.tls.trust_store.password.0, secure.tls.client_auth), ("t", ClientAuth::Want));
     assert_eq!(secure.tls.protocols, [Protocol::Tls13, Protocol::Tls12]);
     assert_eq!(secure.tls.suites.len(), 2);
-    assert_eq!(config.auth.x509_super.as_deref(), Some("CN=root"));
+    assert_eq!(config.auth.rules.x509_super.as_deref(), Some("CN=root"));
     assert_eq!(config.startable(), Ok(()));
     let said = warnings(&config);
     assert!(said.len() == 3 && said[1].contains("TLSv1.1") && said[2].contains("_CBC_SHA"), "{said:?}");
@@ -744,7 +744,7 @@ fn tls_settings_that_cannot_work_say_what_would() {
     assert!(warnings(&good("ssl.keyStor.location=/x")).join("").contains("not a known key"));
     let plain = good("ssl.crl=true");
     assert_eq!(
-        (plain.startable(), plain.auth.x509_enabled),
+        (plain.startable(), plain.auth.rules.x509_enabled),
         (Ok(()), false),
         "without a port for TLS it asks for nothing"
     );
@@ -769,8 +769,8 @@ fn clients_may_log_in_as_the_login_file_says() {
     let (auth, login) = (&config.auth, config.auth.login.as_ref().unwrap());
     let Mechanism::DigestMd5(users) = &login.mechanism else { panic!("{login:?}") };
     assert_eq!((users.password("me"), users.password("super")), (Some("hunter3"), Some("hunter4")));
-    assert_eq!((&auth.sasl_supers[..], auth.keeps_sasl_failed), (&["me".to_owned(), "you".to_owned()][..], true));
-    assert_eq!((auth.sasl_enabled, &auth.enforce_auth_schemes[..]), (true, &["sasl".to_owned()][..]));
+    assert_eq!((&auth.rules.sasl_supers[..], auth.keeps_sasl_failed), (&["me".to_owned(), "you".to_owned()][..], true));
+    assert_eq!((auth.rules.sasl_enabled, &auth.enforce_auth_schemes[..]), (true, &["sasl".to_owned()][..]));
     assert_eq!((config.startable(), warnings(&config)), (Ok(()), vec![]));
     assert!(login.line().contains("2 users (section Server of /c/jaas.conf"), "{}", login.line());
     assert!(!format!("{:?}{:?}{:?}", config.auth, config.effective, config.warnings).contains("hunter"));
@@ -979,7 +979,7 @@ fn secrets_stay_out_of_the_report() {
     let short = World::default().with("/c/zoo.cfg", &format!("{BASE}ringkeeper.sessionSecret=hunter2"));
     assert!(!short.load().unwrap_err().to_string().contains("hunter2"));
     let config = good("DigestAuthenticationProvider.superDigest=super:hunter2");
-    assert_eq!(config.auth.super_digest.as_deref(), Some("super:hunter2"));
+    assert_eq!(config.auth.rules.super_digest.as_deref(), Some("super:hunter2"));
     assert!(config.effective.iter().all(|setting| !setting.value.contains("hunter2")));
     let world = World::default().with("/c/zoo.cfg", &format!("{BASE}ssl.keyStore.password=hunter2"));
     assert!(world.load().unwrap().warnings.iter().all(|notice| !notice.text.contains("hunter2")));
@@ -1245,7 +1245,7 @@ fn a_server_line_names_the_tls_port() {
         let config = member_with_ports(ports, &format!("{KEY_STORE}{settings}"), None).unwrap();
         let found = [config.client.client_addr, config.client.secure.addr];
         assert_eq!(found, expected.map(|at| at.map(|at| at.parse().unwrap())), "{ports}");
-        assert!(config.auth.x509_enabled && warnings(&config).is_empty(), "{ports}");
+        assert!(config.auth.rules.x509_enabled && warnings(&config).is_empty(), "{ports}");
     }
     for (ports, settings, part) in [
         (";;2281", "secureClientPort=2282", "but secureClientPort and secureClientPortAddress say 0.0.0.0:2282"),
@@ -1287,7 +1287,7 @@ fn a_reconfig_may_open_a_tls_port_only_if_every_tls_setting_would_be_honoured() 
         assert!(secure(&settings).obstacle.is_some_and(|it| it.contains(fault)), "{fault}");
         assert!(member_with_ports(";2181;2281", &settings, Some(7)).is_err(), "{fault}");
     }
-    assert!(member_with_ports(";2181", &ready, None).unwrap().auth.x509_enabled);
+    assert!(member_with_ports(";2181", &ready, None).unwrap().auth.rules.x509_enabled);
     assert!(
         member_with_ports(";2181", &format!("{ready}enforce.auth.enabled=true\nenforce.auth.schemes=x509"), None)
             .is_err()

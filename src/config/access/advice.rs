@@ -72,7 +72,7 @@ fn entry_warning(id: &Id, source: &EntrySource, rules: &AccessRules, config: &Co
         "sasl" if auth.login.is_none() => {
             "a sasl entry can never match, because this server has no SASL login; set java.security.auth.login.config"
         }
-        "sasl" if name.contains('*') || auth.sasl_anybody.as_deref() == Some(name) => {
+        "sasl" if name.contains('*') || auth.rules.sasl_anybody.as_deref() == Some(name) => {
             "a sasl entry matches only the user of exactly that name, without wildcards or letAnySaslUserDoX; list each user"
         }
         // Do not warn of a name with a realm. A principal that no `auth_to_local` rule maps keeps both its host and its
@@ -88,7 +88,7 @@ fn entry_warning(id: &Id, source: &EntrySource, rules: &AccessRules, config: &Co
         "x509" if source.is_respelled && looks_reversed() => {
             "an x509 name may be in reverse order, as OpenSSL prints it; write it as `ringkeeper shell whoami` prints it"
         }
-        "digest" if !auth.digest_enabled => {
+        "digest" if !auth.rules.digest_enabled => {
             "a digest entry can never match; remove DigestAuthenticationProvider.enabled=false"
         }
         "digest" if name.split_once(':').is_some_and(has_other_hash) => {

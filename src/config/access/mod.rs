@@ -67,7 +67,7 @@ fn load(draft: &mut Draft, key: &'static str, file: Option<PathBuf>, outside: &d
     let parsed = bytes.and_then(|bytes| {
         document::check_size(&file, &bytes)?;
         document::check_memory(&file, &bytes, crate::memory::available(outside))?;
-        parse(&file, &bytes, config.auth.digest_algorithm)
+        parse(&file, &bytes, config.auth.rules.digest_alg)
     });
     let parsed = parsed.map_err(|error| config.refusals.push(error)).ok()?;
     config.warnings.extend(advice::warnings(&file, &parsed, config));

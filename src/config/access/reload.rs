@@ -20,7 +20,7 @@ pub(crate) fn take(running: &mut Config, new: &Config) -> Result<Option<String>,
             ));
         }
         // The new file's hashes are for the new algorithm, but the server keeps the old algorithm until it restarts.
-        if has_changed && running.auth.digest_algorithm != new.auth.digest_algorithm {
+        if has_changed && running.auth.rules.digest_alg != new.auth.rules.digest_alg {
             return Err(format!("{file}: DigestAuthenticationProvider.digestAlg has changed too; restart the server"));
         }
     }

@@ -12,7 +12,6 @@ use ringkeeper_wire::base::limits;
 
 use super::certificates::Certificates;
 use super::serve::ServeError;
-use super::settings::auth_rules;
 use crate::clients::keyring::Keyring;
 use crate::housekeeping::Housekeeping;
 use crate::listen::{IpStack, KeepAlive};
@@ -52,7 +51,7 @@ pub(super) fn start(
         }
         listeners.push(bound);
     }
-    ringkeeper_http::start(listeners, machines.clone(), words, config, auth_rules(&config.auth), |control| {
+    ringkeeper_http::start(listeners, machines.clone(), words, config, |control| {
         control.follow_history_bounds(bounds.clone());
         ringkeeper_console::router(control, effective.clone())
     })

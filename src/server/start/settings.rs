@@ -7,26 +7,11 @@ use ringkeeper_config::{AuthConfig, Config, Machine, memory};
 use ringkeeper_machines::replica::{self, ReaperSettings, SnapshotSettings, TreeLimit};
 use ringkeeper_machines::shard::{self, Authenticator, ConnectionThrottle};
 use ringkeeper_state::prep::Rules;
-use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::random;
 use ringkeeper_wire::base::{HashSecret, ShardId, limits};
 
 use super::ensemble::ensemble_settings;
-
-pub(super) fn auth_rules(auth: &AuthConfig) -> AuthRules {
-    AuthRules {
-        skip_acl: auth.skip_acl,
-        digest_enabled: auth.digest_enabled,
-        digest_alg: auth.digest_algorithm,
-        super_digest: auth.super_digest.clone(),
-        x509_enabled: auth.x509_enabled,
-        x509_super: auth.x509_super.clone(),
-        sasl_enabled: auth.sasl_enabled,
-        sasl_supers: auth.sasl_supers.clone(),
-        sasl_anybody: auth.sasl_anybody.clone(),
-    }
-}
 
 /// With early commit, a follower that forms a quorum with the leader commits without waiting for COMMIT. It is used
 /// from this round-trip time on. Below it, the extra packet costs about as much as it saves.
@@ -50,7 +35,7 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Se
     replica::Settings {
         ensemble: ensemble_settings(config),
         rules: Rules {
-            auth: auth_rules(&config.auth),
+            auth: config.auth.rules.clone(),
             extended_types: znode.keeps_ttl_znodes(),
             enforce_quota: config.auth.enforce_quota,
         },
@@ -132,7 +117,7 @@ pub(super) fn shard_settings(
         session_timeout_min_ms: client.min_session_timeout_ms as i32,
         session_timeout_max_ms: client.max_session_timeout_ms as i32,
         sessionless_timeout_ms: u64::from(client.sessionless_cnxn_timeout_ms),
-        auth: auth_rules(&config.auth),
+        auth: config.auth.rules.clone(),
         passwords: config.auth.passwords.clone(),
         ensemble_names: config.auth.ensemble_enabled.then(|| config.auth.ensemble_names.clone()),
         login: login(&config.auth, kerberos),

@@ -88,7 +88,7 @@ fn algorithm_of(zoo_cfg: &Path) -> Result<DigestAlg, String> {
     let is_unparsed = config.effective.is_empty();
     let error =
         errors.iter().find(|error| is_unparsed || error.key.as_deref().is_some_and(|key| key.ends_with(ALGORITHM_KEY)));
-    error.map_or(Ok(config.auth.digest_algorithm), |error| Err(error.to_string()))
+    error.map_or(Ok(config.auth.rules.digest_alg), |error| Err(error.to_string()))
 }
 
 /// Resolves symbolic links, so that the link stays and its target is replaced.

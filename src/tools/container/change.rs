@@ -68,7 +68,7 @@ pub(super) fn check(links: &[String]) -> Outcome {
     let written = Written::of(&mut super::environment(), &places)?;
     let host = FakeHost(written.zoo_cfg(b""));
     let (config, errors) = assemble_all(&Request::file(ZOO_CFG), &host);
-    check_access_rules(config.auth.digest_algorithm)?;
+    check_access_rules(config.auth.rules.digest_alg)?;
     // This pod lacks the servers' volumes and Secrets. So ignore errors that name a missing file, and report only
     // invalid or unsupported values.
     let mut errors = errors.into_iter().chain(config.refusals).filter(|it| it.unreadable_file.is_none());

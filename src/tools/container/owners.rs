@@ -38,7 +38,8 @@ pub(super) fn spawn_if_needed(config: &Config, users: &[String], is_new: bool) -
     })?;
     let mut options = Options::new(&local_address(port).to_string()).map_err(refusal)?;
     if rules_forbid_anonymous_set_acl(config, local_address(port).ip()) {
-        let password = super::environment().take("RINGKEEPER_SUPER_PASSWORD")?.filter(|_| config.auth.digest_enabled);
+        let password =
+            super::environment().take("RINGKEEPER_SUPER_PASSWORD")?.filter(|_| config.auth.rules.digest_enabled);
         options.login = password.map(|password| Login::Digest(User::new("super", &password)));
         if options.login.is_none() && config.access.mode == AccessMode::Enforce {
             tracing::warn!(
