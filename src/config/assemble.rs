@@ -279,9 +279,9 @@ fn resolve_limits(draft: &mut Draft) -> Result<(), ConfigError> {
 
 /// Raises the connection throttle's weights to at least the weight of a local session, as Apache's BlueThrottle does.
 fn order_throttle_weights(draft: &mut Draft) {
-    let throttle = &mut draft.config.client.connection_throttle;
-    throttle.global_session_weight = throttle.global_session_weight.max(throttle.local_session_weight);
-    throttle.renew_session_weight = throttle.renew_session_weight.max(throttle.local_session_weight);
+    let super::ClientConfig { connection_throttle: throttle, local_session_weight, .. } = &mut draft.config.client;
+    throttle.new_session_weight = throttle.new_session_weight.max(*local_session_weight);
+    throttle.renew_session_weight = throttle.renew_session_weight.max(*local_session_weight);
 }
 
 /// Where `key` was set.

@@ -27,7 +27,8 @@
 //! error.rs             errors and notices
 //! ```
 //!
-//! This crate does not know which code uses a setting, nor whether the machine can honour it.
+//! Where a state machine has a struct of settings, `Config` contains that struct, and takes its defaults. This crate does
+//! not know whether the host can honour a setting.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
@@ -82,8 +83,8 @@ pub use live::{LIVE_KEYS, Reloaded};
 pub use load::Machine;
 pub use login::LoginSection;
 pub use model::{
-    AccessConfig, AuditConfig, AuthConfig, ClientConfig, ConnectionThrottleConfig, CoresConfig, EnginePreference,
-    JournalConfig, RequestThrottleConfig, SecureConfig, ZnodeConfig,
+    AccessConfig, AuditConfig, AuthConfig, ClientConfig, CoresConfig, EnginePreference, JournalConfig,
+    RequestThrottleConfig, SecureConfig, ZnodeConfig,
 };
 pub use placement::{Core, Placement, placement};
 pub use properties::{replace_settings, value_in};

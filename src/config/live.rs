@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use ringkeeper_machines::replica::SnapshotSettings;
+
 use super::draft::without_fallback;
 use super::{ClientConfig, Config, EffectiveSetting, NoticeLevel, Nowhere, Place, Request, Setting, access, assemble};
 
@@ -133,7 +135,7 @@ impl Config {
 
     /// Whether `snapCount` is unset. The interval between snapshots then grows with the size of the tree.
     pub fn snapshots_by_bytes(&self) -> bool {
-        self.journal.snap_count == super::JournalConfig::default().snap_count && !self.is_set("snapCount")
+        self.journal.snapshots.snap_count == SnapshotSettings::default().snap_count && !self.is_set("snapCount")
     }
 
     /// The rate at which a stopping member disconnects clients. With TLS the default is lower: the number of handshakes
@@ -184,6 +186,7 @@ impl Config {
             global_outstanding_limit: client.global_outstanding_limit,
             large_request_max_bytes: client.large_request_max_bytes,
             connection_throttle: client.connection_throttle,
+            local_session_weight: client.local_session_weight,
             request_throttle: client.request_throttle,
             four_letter_words: client.four_letter_words,
             allowance: client.allowance,
@@ -195,10 +198,7 @@ impl Config {
         config.znode.multi_ops_max = znode.multi_ops_max;
         config.znode.tree_memory_bytes = znode.tree_memory_bytes;
         config.znode.tree_full_error = znode.tree_full_error;
-        config.journal.snap_count = journal.snap_count;
-        config.journal.snap_size_limit_bytes = journal.snap_size_limit_bytes;
-        config.journal.snap_retain_count = journal.snap_retain_count;
-        config.journal.purge_interval_ms = journal.purge_interval_ms;
+        config.journal.snapshots = journal.snapshots;
         config.journal.purge_when_full = journal.purge_when_full;
         config.history = history;
         config.access.mode = access.mode;

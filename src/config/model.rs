@@ -10,15 +10,19 @@ use std::sync::Arc;
 
 use ringkeeper_auth::sasl::{NameRules, Principals};
 use ringkeeper_auth::tls;
+use ringkeeper_machines::replica::{self, ReaperSettings, SnapshotSettings, TreeLimit};
+use ringkeeper_machines::shard::{self, ConnectionThrottle};
 use ringkeeper_state::access::{AccessMode, AccessRules};
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_state::words::{KeeperFlags, Whitelist};
-use ringkeeper_wire::base::Allowance;
-use ringkeeper_wire::base::{ErrorCode, limits};
+use ringkeeper_wire::base::{Allowance, ErrorCode, ShardId, limits};
 
 use super::cpuset::CpuSet;
 use super::login::LoginSection;
+
+/// The default of `tickTime`.
+const TICK_MS: u32 = 3000;
 
 /// Settings for client connections: listener, limits, session bounds, throttles.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,7 +57,10 @@ pub struct ClientConfig {
     pub large_request_threshold_bytes: Option<u32>,
     /// Bytes of large requests allowed in flight at once.
     pub large_request_max_bytes: u32,
-    pub connection_throttle: ConnectionThrottleConfig,
+    /// The token bucket in front of new connections (RT-40 to RT-43), with the weight of a global session.
+    pub connection_throttle: ConnectionThrottle,
+    /// Replaces the throttle's weight of a new session where sessions are local.
+    pub local_session_weight: u32,
     pub request_throttle: RequestThrottleConfig,
     /// A write that takes at least this long is reported as slow; `None` = off.
     pub slow_request_ms: Option<u64>,
@@ -109,6 +116,7 @@ impl ClientConfig {
 
 impl Default for ClientConfig {
     fn default() -> Self {
+        let shard = shard::Settings::defaults(ShardId(0), 1, TICK_MS as i32);
         ClientConfig {
             client_addr: None,
             prefers_ipv4: false,
@@ -116,20 +124,21 @@ impl Default for ClientConfig {
             slow_request_ms: Some(500),
             refuses_oversized_writes: false,
             tcp_keep_alive: false,
-            tick_time_ms: 3000,
-            min_session_timeout_ms: 6000,
-            max_session_timeout_ms: 60_000,
+            tick_time_ms: TICK_MS,
+            min_session_timeout_ms: shard.session_timeout_min_ms as u32,
+            max_session_timeout_ms: shard.session_timeout_max_ms as u32,
             max_client_cnxns: 60,
             max_cnxns: 0,
-            jute_max_buffer_bytes: 1_048_575,
-            jute_max_buffer_extra_bytes: 1_048_575,
-            global_outstanding_limit: 1000,
-            sessionless_cnxn_timeout_ms: 10_000,
+            jute_max_buffer_bytes: shard.frame_bytes_max as u32,
+            jute_max_buffer_extra_bytes: shard.frame_bytes_max as u32,
+            global_outstanding_limit: shard.outstanding_max,
+            sessionless_cnxn_timeout_ms: shard.sessionless_timeout_ms as u32,
             large_request_threshold_bytes: None,
-            large_request_max_bytes: 104_857_600,
-            connection_throttle: ConnectionThrottleConfig::default(),
+            large_request_max_bytes: shard.large_requests_bytes_max as u32,
+            connection_throttle: ConnectionThrottle::default(),
+            local_session_weight: 1,
             request_throttle: RequestThrottleConfig::default(),
-            four_letter_words: Whitelist::parse(None, false),
+            four_letter_words: shard.words,
             allowance: Allowance::default(),
             secure: SecureConfig::default(),
             apache_max_buffer_bytes: None,
@@ -138,48 +147,6 @@ impl Default for ClientConfig {
             has_linearizable_reads: false,
             withheld_keeper_flags: KeeperFlags::default(),
             stop_delay_ms: 0,
-        }
-    }
-}
-
-/// The token bucket in front of new connections (RT-40 to RT-43). ZK: BlueThrottle.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ConnectionThrottleConfig {
-    /// Bucket size in connections; with weights on, in new sessions. 0 = throttle off.
-    pub tokens: u32,
-    /// The bucket refills when more than this has passed.
-    pub fill_time_ms: u32,
-    /// Tokens added every `fill_time_ms`.
-    pub fill_count: u32,
-    /// Time between two changes of the drop probability; `None` = no random drop.
-    pub freeze_time_ms: Option<u32>,
-    /// Added to the drop probability when the bucket was empty.
-    pub drop_increase: f64,
-    /// Subtracted from the drop probability when no more than `decrease_ratio` of the bucket was used.
-    pub drop_decrease: f64,
-    /// Share of the bucket, 0 to 1.
-    pub decrease_ratio: f64,
-    /// Charge sessions by the three weights below instead of 1 each.
-    pub weight_enabled: bool,
-    pub global_session_weight: u32,
-    pub local_session_weight: u32,
-    pub renew_session_weight: u32,
-}
-
-impl Default for ConnectionThrottleConfig {
-    fn default() -> Self {
-        ConnectionThrottleConfig {
-            tokens: 0,
-            fill_time_ms: 1,
-            fill_count: 1,
-            freeze_time_ms: None,
-            drop_increase: 0.02,
-            drop_decrease: 0.002,
-            decrease_ratio: 0.0,
-            weight_enabled: false,
-            global_session_weight: 3,
-            local_session_weight: 1,
-            renew_session_weight: 2,
         }
     }
 }
@@ -263,14 +230,10 @@ pub struct AccessConfig {
 pub struct ZnodeConfig {
     /// `extendedTypesEnabled`, if it is set. ringkeeper and Apache have different defaults.
     pub extended_types_enabled: Option<bool>,
-    /// Interval between scans for empty containers and expired TTL znodes (ZN-43).
-    pub container_check_interval_ms: u32,
-    /// Maximum deletions per minute by those scans (ZN-44).
-    pub container_max_per_minute: u32,
+    /// The scans for empty containers and expired TTL znodes.
+    pub reaper: ReaperSettings,
     /// The most operations in one multi.
     pub multi_ops_max: usize,
-    /// A container that never had a child is deleted after this long; 0 = never (ZN-45; 0 is 3.9's default).
-    pub container_max_never_used_interval_ms: u64,
     /// The memory that the tree may take; 0 = unlimited.
     pub tree_memory_bytes: u64,
     /// The error for a write that would exceed `tree_memory_bytes`.
@@ -293,12 +256,10 @@ impl Default for ZnodeConfig {
     fn default() -> Self {
         ZnodeConfig {
             extended_types_enabled: None,
-            container_check_interval_ms: 60_000,
-            container_max_per_minute: 10_000,
+            reaper: ReaperSettings::default(),
             multi_ops_max: limits::MULTI_OPS_MAX,
-            container_max_never_used_interval_ms: 0,
             tree_memory_bytes: 0,
-            tree_full_error: ErrorCode::BadArguments,
+            tree_full_error: TreeLimit::NONE.error,
         }
     }
 }
@@ -314,10 +275,8 @@ pub struct JournalConfig {
     pub datadir_autocreate: bool,
     /// Start empty when there is no data (CF-33).
     pub db_autocreate: bool,
-    /// Records between snapshots, at least 2 (RT-20).
-    pub snap_count: u32,
-    /// The journal growth that triggers a snapshot; `None` = off. A configured 0 also means off (UB-06).
-    pub snap_size_limit_bytes: Option<u64>,
+    /// `snap_count` is at least 2 (RT-20), and `retain_count` at least 3 (RT-26). A size of 0 means off (UB-06).
+    pub snapshots: SnapshotSettings,
     /// No segment of the journal is larger (RT-25).
     pub txn_log_size_limit_bytes: Option<u64>,
     /// The size of a journal segment, unless `txn_log_size_limit_bytes` is smaller.
@@ -330,11 +289,7 @@ pub struct JournalConfig {
     pub force_sync: bool,
     /// A sync slower than this is logged and counted (RT-31).
     pub fsync_warning_threshold_ms: u64,
-    /// Snapshots kept by the purge, at least 3 (RT-26).
-    pub snap_retain_count: u32,
-    /// Time between purges; 0 = no purge.
-    pub purge_interval_ms: u64,
-    /// Delete old files when disk space is low, regardless of `snap_retain_count` and `purge_interval_ms`.
+    /// Delete old files when disk space is low, regardless of the settings for the regular purge.
     pub purge_when_full: bool,
     /// Keep and compare the tree digest (RT-70).
     pub digest_enabled: bool,
@@ -344,24 +299,22 @@ pub struct JournalConfig {
 
 impl Default for JournalConfig {
     fn default() -> Self {
+        let replica = replica::Settings::defaults(TICK_MS.into(), 1);
         JournalConfig {
             data_dir: PathBuf::new(),
             data_log_dir: PathBuf::new(),
             datadir_autocreate: true,
             db_autocreate: true,
-            snap_count: 100_000,
-            snap_size_limit_bytes: Some(4_194_304 * 1024),
+            snapshots: SnapshotSettings::default(),
             txn_log_size_limit_bytes: None,
-            prealloc_bytes: 65_536 * 1024,
+            prealloc_bytes: replica.segment_bytes,
             pack_journal: true,
             trust_empty: false,
             force_sync: true,
-            fsync_warning_threshold_ms: 1000,
-            snap_retain_count: 3,
-            purge_interval_ms: 0,
-            purge_when_full: true,
-            digest_enabled: true,
-            close_session_txn_enabled: true,
+            fsync_warning_threshold_ms: replica.slow_sync_ms,
+            purge_when_full: replica.purges_when_full,
+            digest_enabled: replica.digest,
+            close_session_txn_enabled: replica.close_session_lists_ephemerals,
         }
     }
 }

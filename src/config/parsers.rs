@@ -252,7 +252,7 @@ pub(super) fn snap_retain_count(draft: &mut Draft, setting: &Setting) -> ConfigR
     if count < 3 {
         draft.warn(&setting.place, format!("{}={count} is raised to 3, the least that is safe to keep", setting.key));
     }
-    draft.config.journal.snap_retain_count = count.max(3) as u32;
+    draft.config.journal.snapshots.retain_count = count.max(3) as usize;
     Ok(())
 }
 
@@ -261,7 +261,7 @@ pub(super) fn purge_interval(draft: &mut Draft, setting: &Setting) -> ConfigResu
     let interval_ms = value::interval_ms(&setting.value, HOUR_MS).ok_or_else(|| {
         setting.wrong("is not an interval", "write hours, or a number with ms, s, m, h or d; 0 switches the purge off")
     })?;
-    draft.config.journal.purge_interval_ms = interval_ms.max(0) as u64;
+    draft.config.journal.snapshots.purge_interval_ms = (interval_ms > 0).then_some(interval_ms as u64);
     Ok(())
 }
 

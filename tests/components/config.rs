@@ -284,7 +284,7 @@ fn property_numbers_fall_back_with_a_warning() {
         "globalOutstandingLimit=many\nsnapCount=0x10\nfsync.warningthresholdms=-4\nconnection_throttle_drop_increase=2.5",
     );
     assert_eq!(config.client.global_outstanding_limit, 1000);
-    assert_eq!(config.journal.snap_count, 16);
+    assert_eq!(config.journal.snapshots.snap_count, 16);
     assert_eq!(config.journal.fsync_warning_threshold_ms, 1000);
     assert_eq!(config.client.connection_throttle.drop_increase, 0.02);
     let found = warnings(&config);
@@ -302,16 +302,23 @@ fn special_values_mean_what_they_mean_in_zookeeper() {
         (0, 0, Some(100))
     );
     assert_eq!(
-        (config.journal.snap_count, config.journal.snap_size_limit_bytes, config.journal.txn_log_size_limit_bytes),
+        (
+            config.journal.snapshots.snap_count,
+            config.journal.snapshots.snap_bytes,
+            config.journal.txn_log_size_limit_bytes
+        ),
         (2, None, Some(4096))
     );
     assert_eq!(config.client.large_request_threshold_bytes, None);
-    assert_eq!((config.journal.snap_retain_count, config.journal.purge_interval_ms), (3, 7_200_000));
+    assert_eq!(
+        (config.journal.snapshots.retain_count, config.journal.snapshots.purge_interval_ms),
+        (3, Some(7_200_000))
+    );
     assert_eq!(config.journal.segment_bytes(), 4096);
     assert_eq!(good("txnLogSizeLimitInKb=999999").journal.segment_bytes(), 64 << 20, "it is a limit, not a size");
     assert_eq!(good("preAllocSize=16384").journal.segment_bytes(), 16 << 20);
     assert_eq!((config.quorum.commit_log_count, config.quorum.snapshot_size_factor), (500, None));
-    assert_eq!(good("autopurge.purgeInterval=90m").journal.purge_interval_ms, 5_400_000);
+    assert_eq!(good("autopurge.purgeInterval=90m").journal.snapshots.purge_interval_ms, Some(5_400_000));
     assert_eq!(good("DigestAuthenticationProvider.digestAlg=sha3-256").auth.rules.digest_alg, DigestAlg::Sha3_256);
     assert!(!good("extendedTypesEnabled=false").znode.keeps_ttl_znodes());
     assert!(good("extendedTypesEnabled=true").znode.apache_keeps_ttl_znodes());
@@ -354,7 +361,7 @@ fn keys_without_a_meaning_here_are_not_reported_as_honoured() {
 #[test]
 fn throttle_weights_fall_into_order() {
     let throttle = good("connection_throttle_tokens=100\nconnection_throttle_fill_count=2\nconnection_throttle_weight_enabled=true\nconnection_throttle_local_session_weight=4").client.connection_throttle;
-    assert_eq!((throttle.global_session_weight, throttle.renew_session_weight), (4, 4));
+    assert_eq!((throttle.new_session_weight, throttle.renew_session_weight), (4, 4));
     assert_eq!((throttle.tokens, throttle.fill_count), (100, 2), "the bucket counts sessions; a shard weighs them");
 }
 

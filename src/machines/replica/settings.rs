@@ -102,13 +102,8 @@ impl Settings {
             close_session_lists_ephemerals: true,
             heal_from_peers: false,
             commit_log_count: 0,
-            snapshots: SnapshotSettings {
-                snap_count: 100_000,
-                snap_bytes: None,
-                retain_count: 3,
-                purge_interval_ms: None,
-            },
-            reaper: ReaperSettings { check_interval_ms: 60_000, max_per_minute: 10_000, max_never_used_ms: None },
+            snapshots: SnapshotSettings { snap_bytes: None, ..SnapshotSettings::default() },
+            reaper: ReaperSettings::default(),
             znodes_at_once: limits::ZNODES_AT_ONCE,
             tree_limit: TreeLimit::NONE,
             purges_when_full: true,
@@ -137,7 +132,7 @@ impl Settings {
 }
 
 /// When to snapshot, and what to keep (parity RT-20, CF-190..195).
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotSettings {
     /// `snapCount`. A snapshot is due after a random number of transactions, between 50 and 100 % of this value.
     /// [`Settings::snapshots_by_bytes`] can delay it further.
@@ -150,11 +145,23 @@ pub struct SnapshotSettings {
     pub purge_interval_ms: Option<u64>,
 }
 
+impl Default for SnapshotSettings {
+    fn default() -> SnapshotSettings {
+        SnapshotSettings { snap_count: 100_000, snap_bytes: Some(4 << 30), retain_count: 3, purge_interval_ms: None }
+    }
+}
+
 /// The background deletion of unused containers and outdated TTL nodes (parity ZN-43..46).
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReaperSettings {
     pub check_interval_ms: u64,
     pub max_per_minute: u64,
     /// `None`: containers that never had a child stay.
     pub max_never_used_ms: Option<u64>,
+}
+
+impl Default for ReaperSettings {
+    fn default() -> ReaperSettings {
+        ReaperSettings { check_interval_ms: 60_000, max_per_minute: 10_000, max_never_used_ms: None }
+    }
 }

@@ -4,7 +4,7 @@ use std::hash::RandomState;
 
 use ringkeeper_auth::sasl::{Mechanism, Principals};
 use ringkeeper_config::{AuthConfig, Config, Machine, memory};
-use ringkeeper_machines::replica::{self, ReaperSettings, SnapshotSettings, TreeLimit};
+use ringkeeper_machines::replica::{self, TreeLimit};
 use ringkeeper_machines::shard::{self, Authenticator, ConnectionThrottle};
 use ringkeeper_state::prep::Rules;
 use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
@@ -31,7 +31,6 @@ fn apache_limits(Config { client, .. }: &Config) -> Option<replica::ApacheLimits
 
 pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Settings {
     let (journal, znode) = (&config.journal, &config.znode);
-    let never_used_ms = znode.container_max_never_used_interval_ms;
     replica::Settings {
         ensemble: ensemble_settings(config),
         rules: Rules {
@@ -56,17 +55,8 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Se
         close_session_lists_ephemerals: journal.close_session_txn_enabled,
         heal_from_peers: config.ensemble.is_some(),
         commit_log_count: if config.ensemble.is_some() { config.quorum.commit_log_count as usize } else { 0 },
-        snapshots: SnapshotSettings {
-            snap_count: u64::from(journal.snap_count),
-            snap_bytes: journal.snap_size_limit_bytes,
-            retain_count: journal.snap_retain_count as usize,
-            purge_interval_ms: (journal.purge_interval_ms > 0).then_some(journal.purge_interval_ms),
-        },
-        reaper: ReaperSettings {
-            check_interval_ms: u64::from(znode.container_check_interval_ms),
-            max_per_minute: u64::from(znode.container_max_per_minute),
-            max_never_used_ms: (never_used_ms > 0).then_some(never_used_ms),
-        },
+        snapshots: journal.snapshots.clone(),
+        reaper: znode.reaper.clone(),
         tree_limit: tree_limit(config),
         purges_when_full: config.journal.purge_when_full,
         snapshots_by_bytes: config.snapshots_by_bytes(),
@@ -98,14 +88,21 @@ fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard
     Some(shard::Login { judge, keeps_failed: auth.keeps_sasl_failed })
 }
 
+fn connection_throttle(Config { client, ensemble, quorum, .. }: &Config) -> ConnectionThrottle {
+    let mut throttle = client.connection_throttle;
+    if ensemble.is_some() && quorum.local_sessions_enabled {
+        throttle.new_session_weight = client.local_session_weight;
+    }
+    throttle
+}
+
 pub(super) fn shard_settings(
     config: &Config,
     kerberos: Option<&KerberosAcceptor>,
     shard: u16,
     shard_count: u16,
 ) -> shard::Settings {
-    let (client, throttle) = (&config.client, &config.client.connection_throttle);
-    let opens_local_sessions = config.ensemble.is_some() && config.quorum.local_sessions_enabled;
+    let client = &config.client;
     shard::Settings {
         shard: ShardId(shard),
         shard_count,
@@ -125,21 +122,7 @@ pub(super) fn shard_settings(
         outstanding_max: client.global_outstanding_limit,
         large_request_bytes: client.large_request_threshold_bytes.map(|bytes| bytes as usize),
         large_requests_bytes_max: client.large_request_max_bytes as usize,
-        connection_throttle: ConnectionThrottle {
-            tokens: throttle.tokens,
-            fill_time_ms: u64::from(throttle.fill_time_ms),
-            fill_count: throttle.fill_count,
-            freeze_time_ms: throttle.freeze_time_ms.map(u64::from),
-            drop_increase: throttle.drop_increase,
-            drop_decrease: throttle.drop_decrease,
-            decrease_ratio: throttle.decrease_ratio,
-            weighted: throttle.weight_enabled,
-            new_session_weight: match opens_local_sessions {
-                true => throttle.local_session_weight,
-                false => throttle.global_session_weight,
-            },
-            renew_session_weight: throttle.renew_session_weight,
-        },
+        connection_throttle: connection_throttle(config),
         request_throttle_max: client.request_throttle.max_requests,
         throttled_op_wait_ms: u64::from(client.request_throttle.throttled_op_wait_time_ms),
         slow_ms: client.slow_request_ms.unwrap_or(u64::MAX),

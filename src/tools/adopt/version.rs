@@ -194,7 +194,7 @@ impl Version {
             ),
             (self.limits_multi_read(), "applies its own multiRead limits, even if you have raised ringkeeper's."),
             (
-                self >= V3_10 && config.znode.container_max_never_used_interval_ms > 0,
+                self >= V3_10 && config.znode.reaper.max_never_used_ms.is_some(),
                 "deletes containers that never had a child, even if you have turned that off in ringkeeper.",
             ),
         ]);

@@ -60,7 +60,7 @@ fn run(args: &PurgeArgs) -> Outcome {
     } else {
         let journal = Config::inspect(&Request::file(&args.path)).map_err(|error| error.to_string())?.journal;
         let log_dir = args.data_log_dir.as_ref().unwrap_or(&journal.data_log_dir);
-        (Disk::find(&journal.data_dir, log_dir)?, journal.snap_retain_count)
+        (Disk::find(&journal.data_dir, log_dir)?, journal.snapshots.retain_count as u32)
     };
     if disk.format == Format::Apache {
         return Err(with_path(&disk.data_dir)("these are Apache's files; purge them with Apache's zkCleanup.sh").into());
