@@ -174,7 +174,7 @@ fn resolve_place_in_ensemble(draft: &mut Draft, outside: &dyn Outside) -> Vec<Co
 fn resolve_dependent_settings(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
     // The system property overrides `syncEnabled` in zoo.cfg.
     if let Some(sync_enabled) = draft.sync_enabled_property {
-        draft.config.quorum.sync_enabled = sync_enabled;
+        draft.config.quorum.member.observers_sync = sync_enabled;
     }
     let mut errors = Vec::new();
     warn_without_client_port(draft);
@@ -273,7 +273,7 @@ fn resolve_limits(draft: &mut Draft) -> Result<(), ConfigError> {
     let extra = draft.extra_size_bytes.map_or(client.jute_max_buffer_bytes, |extra| extra as u32);
     client.jute_max_buffer_extra_bytes = extra.max(1024).min(i32::MAX as u32 - client.jute_max_buffer_bytes);
     let words = &draft.four_letter_words;
-    client.four_letter_words = Whitelist::parse(Some(words), draft.config.quorum.read_only_mode);
+    client.four_letter_words = Whitelist::parse(Some(words), draft.config.quorum.member.read_only_mode);
     Ok(())
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use ringkeeper_machines::replica::SnapshotSettings;
+use ringkeeper_machines::replica::{EnsembleSettings, SnapshotSettings};
 
 use super::draft::without_fallback;
 use super::{ClientConfig, Config, EffectiveSetting, NoticeLevel, Nowhere, Place, Request, Setting, access, assemble};
@@ -141,9 +141,10 @@ impl Config {
     /// The rate at which a stopping member disconnects clients. With TLS the default is lower: the number of handshakes
     /// that one core can sign per second with the slowest common key type.
     pub fn drain_per_second(&self) -> u64 {
-        let is_explicit = self.quorum.drain_per_second != super::QuorumConfig::default().drain_per_second
-            || self.is_set("ringkeeper.drainPerSecond");
-        if self.client.secure.is_on() && !is_explicit { 200 } else { self.quorum.drain_per_second.into() }
+        let rate = self.quorum.member.drain_per_second;
+        let is_explicit =
+            rate != EnsembleSettings::default().drain_per_second || self.is_set("ringkeeper.drainPerSecond");
+        if self.client.secure.is_on() && !is_explicit { 200 } else { rate }
     }
 
     /// Whether the operator has given the setting, even with its default value.

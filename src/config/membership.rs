@@ -79,7 +79,7 @@ fn take_kept_lists(draft: &mut Draft, outside: &dyn Outside) -> Result<Option<Vi
         draft.own_line = Some(Setting::new(rewrite::OWN_LINE, lists.own.to_text(), place.clone()));
         draft.members = ensemble::MemberLines::default();
         for (key, value) in lists.views.active.to_text().lines().filter_map(|line| line.split_once('=')) {
-            draft.members.take(key, value, config.quorum.multi_address_enabled, &place)?;
+            draft.members.take(key, value, config.quorum.member.multi_address, &place)?;
         }
         if may_have_closed {
             let text = "clientPort opens a plaintext port that this server's line does not have; if a reconfig has \
@@ -134,7 +134,7 @@ fn resolve_ensemble(
     }
     let missing =
         |what: &str, remedy: &str| Err(ConfigError::new(ConfigErrorKind::Missing, place.clone(), what, remedy));
-    if draft.config.quorum.read_only_mode && !draft.config.quorum.local_sessions_enabled {
+    if draft.config.quorum.member.read_only_mode && !draft.config.quorum.member.local_sessions {
         let place = place_of(draft, "readonlymode.enabled");
         draft.warn(
             &place,
@@ -143,10 +143,10 @@ fn resolve_ensemble(
         );
     }
     let quorum = &draft.config.quorum;
-    if quorum.init_limit_ticks == 0 {
+    if quorum.member.timeouts.init_ticks == 0 {
         return missing("an ensemble is listed but initLimit is not set", "add initLimit=10");
     }
-    if quorum.sync_limit_ticks == 0 {
+    if quorum.member.timeouts.sync_ticks == 0 {
         return missing("an ensemble is listed but syncLimit is not set", "add syncLimit=5");
     }
     let Some(my_id) = draft.config.server_id else {
@@ -204,7 +204,7 @@ fn own_member(draft: &Draft, lines: &ensemble::MemberLines) -> Result<Option<ens
     if let Some(setting) = draft.own_line.as_ref().filter(|_| quorum.reconfig_enabled)
         && let Some((key, text)) = setting.value.split_once('=')
     {
-        unlisted.take(key, text, quorum.multi_address_enabled, &setting.place)?;
+        unlisted.take(key, text, quorum.member.multi_address, &setting.place)?;
     }
     Ok(draft.config.server_id.and_then(|id| lines.members.get(&id).or(unlisted.members.get(&id))).cloned())
 }
@@ -227,7 +227,7 @@ fn gather_members(
     outside: &dyn Outside,
     line_errors: &mut Vec<ConfigError>,
 ) -> Result<i64, ConfigError> {
-    let multi_address = draft.config.quorum.multi_address_enabled;
+    let multi_address = draft.config.quorum.member.multi_address;
     let Some(dynamic_file) = draft.dynamic_config_file.clone() else {
         for setting in &draft.member_settings {
             line_errors.extend(draft.members.take(&setting.key, &setting.value, multi_address, &setting.place).err());

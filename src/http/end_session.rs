@@ -100,7 +100,7 @@ async fn close_session(control: &Control, session: SessionId, target: &Target, i
         Ending::Unknown | Ending::NotNow if target.again => 0,
         Ending::LeaderCannotWait => return Err(leader_cannot_wait()),
         Ending::Unknown => {
-            let is_local = control.config.ensemble.is_some() && control.config.quorum.local_sessions_enabled;
+            let is_local = control.config.ensemble.is_some() && control.config.quorum.member.local_sessions;
             let hint = if is_local { ", or it is a local session of another member: ask that member" } else { "" };
             let why = format!("there is no session {session}: it has ended already, or the id is wrong{hint}");
             return Err(Failure::new(StatusCode::NOT_FOUND, why));

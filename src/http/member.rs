@@ -25,7 +25,7 @@ pub(crate) struct MemberQuery {
 /// member.
 async fn has_session(control: &Control, session: Option<&str>) -> Result<Option<bool>, Failure> {
     let Some(session) = session.and_then(parse_hex).map(SessionId) else { return Ok(None) };
-    let has_local = control.config.ensemble.is_some() && control.config.quorum.local_sessions_enabled;
+    let has_local = control.config.ensemble.is_some() && control.config.quorum.member.local_sessions;
     let found = control.machines.replica(move |replica, _, _| replica.has_session(session)).await?;
     Ok(found.filter(|has| *has || !has_local))
 }

@@ -106,11 +106,9 @@ fn the_defaults_of_the_table_are_the_defaults_of_the_structs() {
     let (written, silent) = (good(&text), good(""));
     assert_eq!(warnings(&written), Vec::<String>::new());
     assert_eq!(written.refusals, vec![]);
-    assert_eq!((written.access, written.history), (silent.access, silent.history));
-    assert_eq!(written.http.backup_bytes_per_second, silent.http.backup_bytes_per_second);
     assert_eq!(
-        (written.client, written.auth, written.znode, written.journal, written.cores, written.quorum),
-        (silent.client, silent.auth, silent.znode, silent.journal, silent.cores, silent.quorum)
+        Config { config_text: BASE.to_owned(), effective: Vec::new(), warnings: Vec::new(), ..written },
+        Config { effective: Vec::new(), ..silent }
     );
 }
 
@@ -275,7 +273,7 @@ fn native_booleans_are_strict_and_property_booleans_lenient() {
     assert!(open.auth.rules.skip_acl && !open.journal.force_sync);
     assert!(warnings(&open)[0].starts_with("/c/zoo.cfg:3: skipACL=yes: every client"));
     assert!(warnings(&open)[1].starts_with("/c/zoo.cfg:4: forceSync=no: acknowledged writes can be lost"));
-    assert!(good("forceSync=No").journal.force_sync && good("leaderServes=NO").quorum.leader_serves);
+    assert!(good("forceSync=No").journal.force_sync && good("leaderServes=NO").quorum.member.leader_serves);
 }
 
 #[test]
@@ -317,7 +315,10 @@ fn special_values_mean_what_they_mean_in_zookeeper() {
     assert_eq!(config.journal.segment_bytes(), 4096);
     assert_eq!(good("txnLogSizeLimitInKb=999999").journal.segment_bytes(), 64 << 20, "it is a limit, not a size");
     assert_eq!(good("preAllocSize=16384").journal.segment_bytes(), 16 << 20);
-    assert_eq!((config.quorum.commit_log_count, config.quorum.snapshot_size_factor), (500, None));
+    assert_eq!(
+        (config.quorum.member.catch_up.commit_log_count, config.quorum.member.catch_up.snapshot_size_factor),
+        (500, None)
+    );
     assert_eq!(good("autopurge.purgeInterval=90m").journal.snapshots.purge_interval_ms, Some(5_400_000));
     assert_eq!(good("DigestAuthenticationProvider.digestAlg=sha3-256").auth.rules.digest_alg, DigestAlg::Sha3_256);
     assert!(!good("extendedTypesEnabled=false").znode.keeps_ttl_znodes());
@@ -498,7 +499,7 @@ fn read_only_mode_needs_local_sessions_to_let_anybody_in() {
     let alone = with("readonlymode.enabled=true\n");
     let sessions = |config: &Config| {
         let quorum = &config.quorum;
-        (quorum.read_only_mode, quorum.local_sessions_enabled, quorum.local_sessions_upgrading_enabled)
+        (quorum.member.read_only_mode, quorum.member.local_sessions, quorum.member.local_sessions_upgrading)
     };
     assert_eq!(sessions(&alone), (true, false, false));
     assert!(

@@ -9,7 +9,7 @@ use ringkeeper_zab::{ClientPorts, ElectionSettings, LearnerLimits, Member, MeshS
 use super::Replica;
 
 /// The settings of a member. The driver has its own settings for listening ports and bind retries.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct EnsembleSettings {
     /// From `myid`.
     pub me: ServerId,
@@ -64,7 +64,7 @@ pub struct EnsembleSettings {
 }
 
 /// The settings for dynamic reconfiguration.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct ReconfigSettings {
     /// The fewest voters of a new list: 2, or 1 with `standaloneEnabled=false`.
     pub voters_min: usize,
@@ -124,27 +124,24 @@ pub struct CatchUp {
     pub diffs_max: usize,
 }
 
-impl EnsembleSettings {
-    /// A new epoch starts long before the zxid counter overflows (ZOOKEEPER-1277).
-    pub const EPOCH_TXNS_MAX: u32 = 0xf000_0000;
-
-    /// Default settings for the member `me`, with `initLimit=10` and `syncLimit=5`. Most values are ZooKeeper's
-    /// defaults, but `cnxTimeout` is 5 ticks instead of 5 seconds.
-    pub fn defaults(me: ServerId, view: Arc<View>, tick_ms: u64) -> EnsembleSettings {
+/// The settings before `zoo.cfg` is read. No member can run with them: they lack its id, the list of servers, the tick
+/// and most timeouts.
+impl Default for EnsembleSettings {
+    fn default() -> EnsembleSettings {
         EnsembleSettings {
-            me,
-            observer: !view.is_voter(me),
-            view,
+            me: ServerId(0),
+            observer: false,
+            view: Arc::default(),
             reconfig: None,
             drain_per_second: 2_000,
-            tick_ms,
+            tick_ms: 0,
             timeouts: Timeouts {
-                init_ticks: 10,
-                sync_ticks: 5,
-                connect_ticks: 10,
+                init_ticks: 0,
+                sync_ticks: 0,
+                connect_ticks: 0,
                 leader_connect_delay_ms: 100,
-                cnx_ms: 5 * tick_ms,
-                preamble_ms: 5 * tick_ms,
+                cnx_ms: 5000,
+                preamble_ms: 0,
             },
             election: ElectionSettings::default(),
             epoch_wait_ms_max: None,
@@ -167,8 +164,36 @@ impl EnsembleSettings {
             observer_master_bytes_max: 32 << 20,
             dials_unlisted: false,
             multi_address: false,
-            empty_disk: EmptyDisk::IsNew,
+            empty_disk: EmptyDisk::MayBeNew,
             field_bytes_max: 2 << 20,
+        }
+    }
+}
+
+impl EnsembleSettings {
+    /// A new epoch starts long before the zxid counter overflows (ZOOKEEPER-1277).
+    pub const EPOCH_TXNS_MAX: u32 = 0xf000_0000;
+
+    /// Default settings for the member `me`, with `initLimit=10` and `syncLimit=5`. Most values are ZooKeeper's
+    /// defaults, but `cnxTimeout` is 5 ticks instead of 5 seconds.
+    pub fn defaults(me: ServerId, view: Arc<View>, tick_ms: u64) -> EnsembleSettings {
+        let (unset, wait_ms) = (EnsembleSettings::default(), 5 * tick_ms);
+        let timeouts = Timeouts {
+            init_ticks: 10,
+            sync_ticks: 5,
+            connect_ticks: 10,
+            cnx_ms: wait_ms,
+            preamble_ms: wait_ms,
+            ..unset.timeouts
+        };
+        EnsembleSettings {
+            me,
+            observer: !view.is_voter(me),
+            view,
+            tick_ms,
+            timeouts,
+            empty_disk: EmptyDisk::IsNew,
+            ..unset
         }
     }
 

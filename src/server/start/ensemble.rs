@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringkeeper_config::{Config, EnsembleConfig, Role};
-use ringkeeper_machines::replica::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
+use ringkeeper_machines::replica::{EmptyDisk, EnsembleSettings, ReconfigSettings};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{ClientPorts, ElectionSettings, Member, View};
 
@@ -17,13 +17,14 @@ use crate::peers::{Allowed, PeerPorts, PeerTlsSettings, RebindSetup};
 /// The settings of a member's replica; `None` for a standalone server.
 pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
     let ensemble = config.ensemble.as_ref()?;
-    let quorum = &config.quorum;
-    let ticks = |ticks: u32| u64::from(ticks);
-    let tick_ms = u64::from(config.client.tick_time_ms);
-    let connect_limit = match quorum.connect_to_learner_master_limit_ticks {
-        0 => quorum.init_limit_ticks,
-        set => set,
-    };
+    let (quorum, tick_ms) = (&config.quorum, u64::from(config.client.tick_time_ms));
+    let mut timeouts = quorum.member.timeouts;
+    if timeouts.connect_ticks == 0 {
+        timeouts.connect_ticks = timeouts.init_ticks;
+    }
+    if timeouts.preamble_ms == 0 {
+        timeouts.preamble_ms = timeouts.sync_ticks * tick_ms;
+    }
     let view = view(ensemble);
     let me = ServerId(ensemble.my_id);
     Some(EnsembleSettings {
@@ -42,44 +43,14 @@ pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
         // How fast clients are sent to other members before a stop.
         drain_per_second: config.drain_per_second(),
         tick_ms,
-        timeouts: Timeouts {
-            init_ticks: ticks(quorum.init_limit_ticks),
-            sync_ticks: ticks(quorum.sync_limit_ticks),
-            connect_ticks: ticks(connect_limit),
-            leader_connect_delay_ms: u64::from(quorum.leader_connect_delay_during_retry_ms),
-            cnx_ms: u64::from(quorum.cnx_timeout_ms),
-            preamble_ms: quorum.quorum_cnxn_timeout_ms.map_or(tick_ms * ticks(quorum.sync_limit_ticks), u64::from),
-        },
-        election: ElectionSettings {
-            notification_interval_min_ms: u64::from(quorum.min_notification_interval_ms),
-            notification_interval_max_ms: u64::from(quorum.max_notification_interval_ms),
-            has_oracle: quorum.oracle_path.is_some(),
-            ..ElectionSettings::default()
-        },
-        epoch_wait_ms_max: quorum.max_time_to_wait_for_epoch_ms.map(u64::from),
-        epoch_txns_max: quorum.epoch_txns_max.min(EnsembleSettings::EPOCH_TXNS_MAX),
-        leader_serves: quorum.leader_serves,
-        local_sessions: quorum.local_sessions_enabled,
-        local_sessions_upgrading: quorum.local_sessions_upgrading_enabled,
-        read_only_mode: quorum.read_only_mode,
-        catch_up: CatchUp {
-            commit_log_count: quorum.commit_log_count as usize,
-            snapshot_size_factor: quorum.snapshot_size_factor,
-            force_snapshot: quorum.force_snapshot_sync,
-            snaps_max: quorum.max_concurrent_snap_syncs as usize,
-            diffs_max: quorum.max_concurrent_diff_syncs as usize,
-        },
-        observers_sync: quorum.sync_enabled,
-        observer_reconnect_delay_ms: quorum.observer_reconnect_delay_ms,
-        observer_election_delay_ms: quorum.observer_election_delay_ms,
-        observer_master_port: quorum.observer_master_port,
-        observer_master_bytes_max: quorum.observer_master_size_limit_bytes as usize,
+        timeouts,
+        election: ElectionSettings { has_oracle: quorum.oracle_path.is_some(), ..quorum.member.election },
         // Whether an empty data directory may mean a new member, rather than one that has lost its data.
         empty_disk: if config.journal.db_autocreate { EmptyDisk::MayBeNew } else { EmptyDisk::IsNotNew },
-        multi_address: quorum.multi_address_enabled,
         // Connect back to unlisted servers only if `ringkeeper.peerAddresses` admits some (`None` admits all).
         dials_unlisted: quorum.peer_networks.as_ref().is_none_or(|networks| !networks.is_empty()),
         field_bytes_max: config.client.field_bytes_max(),
+        ..quorum.member
     })
 }
 
@@ -94,7 +65,7 @@ pub(crate) fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Opti
     let ports = PeerPorts {
         everywhere: config.quorum.quorum_listen_on_all_ips || had_wildcard,
         // An observer serves no other observers, but a reconfiguration may make it a voter.
-        for_observers: config.quorum.observer_master_port.filter(|_| !own.observer || may_change),
+        for_observers: config.quorum.member.observer_master_port.filter(|_| !own.observer || may_change),
     };
     let (client_ports, clients) = (client_ports(config, ensemble), client_listeners(config));
     let all = ensemble.members.values().chain([&ensemble.own]);

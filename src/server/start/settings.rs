@@ -54,7 +54,7 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Se
         digest: journal.digest_enabled,
         close_session_lists_ephemerals: journal.close_session_txn_enabled,
         heal_from_peers: config.ensemble.is_some(),
-        commit_log_count: if config.ensemble.is_some() { config.quorum.commit_log_count as usize } else { 0 },
+        commit_log_count: config.ensemble.as_ref().map_or(0, |_| config.quorum.member.catch_up.commit_log_count),
         snapshots: journal.snapshots.clone(),
         reaper: znode.reaper.clone(),
         tree_limit: tree_limit(config),
@@ -90,7 +90,7 @@ fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard
 
 fn connection_throttle(Config { client, ensemble, quorum, .. }: &Config) -> ConnectionThrottle {
     let mut throttle = client.connection_throttle;
-    if ensemble.is_some() && quorum.local_sessions_enabled {
+    if ensemble.is_some() && quorum.member.local_sessions {
         throttle.new_session_weight = client.local_session_weight;
     }
     throttle
