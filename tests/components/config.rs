@@ -363,7 +363,7 @@ fn keys_without_a_meaning_here_are_not_reported_as_honoured() {
 fn throttle_weights_fall_into_order() {
     let throttle = good("connection_throttle_tokens=100\nconnection_throttle_fill_count=2\nconnection_throttle_weight_enabled=true\nconnection_throttle_local_session_weight=4").client.connection_throttle;
     assert_eq!((throttle.new_session_weight, throttle.renew_session_weight), (4, 4));
-    assert_eq!((throttle.tokens, throttle.fill_count), (100, 2), "the bucket counts sessions; a shard weighs them");
+    assert_eq!((throttle.tokens, throttle.fill_count), (100, 2), "the bucket counts sessions; the server weighs them");
 }
 
 #[test]

@@ -222,6 +222,14 @@ def test_the_connection_throttle(make):
         shows(server, connection_rejected=1, connection_token_deficit=Totals(3, 1 + 2 + 2), connection_drop_probability=0.25)
 
 
+def test_a_weighted_throttle_counts_its_tokens_in_new_sessions(make):
+    server = make(settings="connection_throttle_tokens=2\nconnection_throttle_fill_time=3600000\nconnection_throttle_weight_enabled=true\n")[1]
+    with server.connect(), server.connect():
+        with call(server, wire.frame(wire.connect_request())) as refused:
+            assert is_closed(refused)
+        shows(server, connection_rejected=1)
+
+
 def test_logins(make, tmp_path):
     began = time.time()
     (rules := tmp_path / "access.toml").write_text('[subtrees]\n"/closed" = []\n')

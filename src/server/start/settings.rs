@@ -90,6 +90,11 @@ fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard
 
 fn connection_throttle(Config { client, ensemble, quorum, .. }: &Config) -> ConnectionThrottle {
     let mut throttle = client.connection_throttle;
+    // With weights, the settings count global sessions, and the bucket counts their tokens (parity RT-41).
+    if throttle.weighted {
+        throttle.tokens = throttle.tokens.saturating_mul(throttle.new_session_weight);
+        throttle.fill_count = throttle.fill_count.saturating_mul(throttle.new_session_weight);
+    }
     if ensemble.is_some() && quorum.member.local_sessions {
         throttle.new_session_weight = client.local_session_weight;
     }
