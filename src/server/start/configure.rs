@@ -8,6 +8,7 @@ use ringkeeper_auth::sasl::Mechanism;
 use ringkeeper_auth::tls;
 use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::{Config, Placement, rewrite};
+use ringkeeper_http::ListWords;
 use ringkeeper_machines::replica::{self, BootMedia, EmptyDisk, Epochs, Replica, StartTimes};
 use ringkeeper_machines::shard::{self, Pool, Shard};
 use ringkeeper_state::journal::{JournalProgress, SegmentId};
@@ -88,8 +89,7 @@ fn boot_and_serve(
     let mut host = Host::new(config, &dirs, gauges);
     host.certificates = Certificates::new(clients_keys.iter().chain(&members_keys).cloned());
     let (boot_host, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
-    let (board, bounds) = (reloader.board.clone(), reloader.history.clone());
-    let list_words = ringkeeper_http::ListWords::default();
+    let (board, bounds, list_words) = (reloader.board.clone(), reloader.history.clone(), ListWords::default());
     let setup = Setup {
         keyring: keyring.clone(),
         kerberos: kerberos.clone(),
@@ -123,8 +123,7 @@ fn boot_and_serve(
             if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on) {
                 certificates.start_test_handshakes(keyring, host_names.clone(), machines.clone(), housekeeping);
             }
-            // This must not wait until clients are served, because a member may need a new certificate to join the
-            // quorum.
+            // Do not wait until clients are served: a member may need a new certificate to join the quorum.
             clients_keys.iter().for_each(|keyring| keyring.watch(config.client.secure.tls.clone(), housekeeping));
             members_keys.iter().for_each(|keyring| keyring.watch(config.quorum.secure.tls.clone(), housekeeping));
             let read = || boot(dirs, directory_state, config, shard_count, shard_settings, housekeeping, now);
