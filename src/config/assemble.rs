@@ -149,7 +149,11 @@ fn disabled_feature_of(key: &str, draft: &Draft) -> Option<&'static str> {
         ("metricsProvider.ssl.", http.prometheus && http.metrics_tls_port.is_some(), "metricsProvider.httpsPort"),
         ("metricsProvider.", http.prometheus, "metricsProvider.className"),
         ("audit.impl.", config.audit.is_on, "audit.enable=true"),
-        ("DigestAuthenticationProvider.", config.auth.digest_enabled, "DigestAuthenticationProvider.enabled=true"),
+        (
+            "DigestAuthenticationProvider.",
+            config.auth.rules.digest_enabled,
+            "DigestAuthenticationProvider.enabled=true",
+        ),
         ("kerberos.canonicalizeHostNames", draft.login.members.is_on, "quorum.auth.enableSasl=true"),
     ];
     features.into_iter().find(|it| key.starts_with(it.0)).filter(|it| !it.1).map(|it| it.2)
@@ -170,7 +174,7 @@ fn resolve_place_in_ensemble(draft: &mut Draft, outside: &dyn Outside) -> Vec<Co
 fn resolve_dependent_settings(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
     // The system property overrides `syncEnabled` in zoo.cfg.
     if let Some(sync_enabled) = draft.sync_enabled_property {
-        draft.config.quorum.sync_enabled = sync_enabled;
+        draft.config.quorum.member.observers_sync = sync_enabled;
     }
     let mut errors = Vec::new();
     warn_without_client_port(draft);
@@ -182,7 +186,7 @@ fn resolve_dependent_settings(draft: &mut Draft, outside: &dyn Outside) -> Vec<C
     errors.extend(login::resolve(draft, outside).err());
     errors.extend(parsers::resolve_enforced_schemes(draft).err());
     // The leader checks all ACLs, also those of clients on a TLS port that a reconfig adds later.
-    draft.config.auth.x509_enabled |= draft.config.client.secure.stands_by;
+    draft.config.auth.rules.x509_enabled |= draft.config.client.secure.stands_by;
     warn_of_unsafe(draft);
     report_capped_segments(draft);
     login::resolve_quorum_sasl_hosts(draft);
@@ -269,15 +273,15 @@ fn resolve_limits(draft: &mut Draft) -> Result<(), ConfigError> {
     let extra = draft.extra_size_bytes.map_or(client.jute_max_buffer_bytes, |extra| extra as u32);
     client.jute_max_buffer_extra_bytes = extra.max(1024).min(i32::MAX as u32 - client.jute_max_buffer_bytes);
     let words = &draft.four_letter_words;
-    client.four_letter_words = Whitelist::parse(Some(words), draft.config.quorum.read_only_mode);
+    client.four_letter_words = Whitelist::parse(Some(words), draft.config.quorum.member.read_only_mode);
     Ok(())
 }
 
 /// Raises the connection throttle's weights to at least the weight of a local session, as Apache's BlueThrottle does.
 fn order_throttle_weights(draft: &mut Draft) {
-    let throttle = &mut draft.config.client.connection_throttle;
-    throttle.global_session_weight = throttle.global_session_weight.max(throttle.local_session_weight);
-    throttle.renew_session_weight = throttle.renew_session_weight.max(throttle.local_session_weight);
+    let super::ClientConfig { connection_throttle: throttle, local_session_weight, .. } = &mut draft.config.client;
+    throttle.new_session_weight = throttle.new_session_weight.max(*local_session_weight);
+    throttle.renew_session_weight = throttle.renew_session_weight.max(*local_session_weight);
 }
 
 /// Where `key` was set.
@@ -305,7 +309,7 @@ fn report_capped_segments(draft: &mut Draft) {
 }
 
 fn warn_of_unsafe(draft: &mut Draft) {
-    if draft.config.auth.skip_acl {
+    if draft.config.auth.rules.skip_acl {
         let place = place_of(draft, "skipACL");
         draft.warn(&place, "skipACL=yes: every client may read and change everything; remove it to have ACLs checked");
     }

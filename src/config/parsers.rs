@@ -155,8 +155,8 @@ pub(super) fn election_alg(_: &mut Draft, setting: &Setting) -> ConfigResult {
 pub(super) fn auth_provider(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     match setting.value.strip_prefix("org.apache.zookeeper.server.auth.").unwrap_or_default() {
         "DigestAuthenticationProvider" | "IPAuthenticationProvider" => {}
-        "X509AuthenticationProvider" => draft.config.auth.x509_enabled = true,
-        "SASLAuthenticationProvider" => draft.config.auth.sasl_enabled = true,
+        "X509AuthenticationProvider" => draft.config.auth.rules.x509_enabled = true,
+        "SASLAuthenticationProvider" => draft.config.auth.rules.sasl_enabled = true,
         "EnsembleAuthenticationProvider" => draft.config.auth.ensemble_enabled = true,
         "KeyAuthenticationProvider" => {
             let text = "the scheme key is ZooKeeper's example provider and is not supported, so its clients are refused; use digest";
@@ -210,7 +210,7 @@ pub(super) fn read_session_secret(draft: &mut Draft, outside: &dyn Outside) -> C
 }
 
 pub(super) fn digest_alg(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.config.auth.digest_algorithm = DigestAlg::from_name(&setting.value).ok_or_else(|| {
+    draft.config.auth.rules.digest_alg = DigestAlg::from_name(&setting.value).ok_or_else(|| {
         setting.wrong("is not a supported hash", "write one of SHA-1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256, SHA3-224, SHA3-256, SHA3-384, SHA3-512")
     })?;
     Ok(())
@@ -237,7 +237,7 @@ pub(super) fn enforce_auth_schemes(draft: &mut Draft, setting: &Setting) -> Conf
 
 /// This setting is unsafe, so `assemble.rs` warns of it at every start.
 pub(super) fn skip_acl(draft: &mut Draft, on: bool) {
-    draft.config.auth.skip_acl = on;
+    draft.config.auth.rules.skip_acl = on;
 }
 
 /// Turning this off is unsafe, so `assemble.rs` warns of it at every start.
@@ -252,7 +252,7 @@ pub(super) fn snap_retain_count(draft: &mut Draft, setting: &Setting) -> ConfigR
     if count < 3 {
         draft.warn(&setting.place, format!("{}={count} is raised to 3, the least that is safe to keep", setting.key));
     }
-    draft.config.journal.snap_retain_count = count.max(3) as u32;
+    draft.config.journal.snapshots.retain_count = count.max(3) as usize;
     Ok(())
 }
 
@@ -261,7 +261,7 @@ pub(super) fn purge_interval(draft: &mut Draft, setting: &Setting) -> ConfigResu
     let interval_ms = value::interval_ms(&setting.value, HOUR_MS).ok_or_else(|| {
         setting.wrong("is not an interval", "write hours, or a number with ms, s, m, h or d; 0 switches the purge off")
     })?;
-    draft.config.journal.purge_interval_ms = interval_ms.max(0) as u64;
+    draft.config.journal.snapshots.purge_interval_ms = (interval_ms > 0).then_some(interval_ms as u64);
     Ok(())
 }
 
@@ -389,12 +389,13 @@ pub(super) fn resolve_enforced_schemes(draft: &mut Draft) -> ConfigResult {
     for scheme in names.split(',').map(str::trim) {
         let (is_enabled, remedy) = match scheme {
             "ip" => (true, ""),
-            "digest" => {
-                (auth.digest_enabled, "remove DigestAuthenticationProvider.enabled=false, or enforce another scheme")
-            }
-            "x509" => (auth.x509_enabled, "add secureClientPort, or enforce another scheme"),
+            "digest" => (
+                auth.rules.digest_enabled,
+                "remove DigestAuthenticationProvider.enabled=false, or enforce another scheme",
+            ),
+            "x509" => (auth.rules.x509_enabled, "add secureClientPort, or enforce another scheme"),
             "sasl" => (
-                auth.sasl_enabled,
+                auth.rules.sasl_enabled,
                 "add authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider, or enforce another scheme",
             ),
             _ => {

@@ -106,11 +106,9 @@ fn the_defaults_of_the_table_are_the_defaults_of_the_structs() {
     let (written, silent) = (good(&text), good(""));
     assert_eq!(warnings(&written), Vec::<String>::new());
     assert_eq!(written.refusals, vec![]);
-    assert_eq!((written.access, written.history), (silent.access, silent.history));
-    assert_eq!(written.http.backup_bytes_per_second, silent.http.backup_bytes_per_second);
     assert_eq!(
-        (written.client, written.auth, written.znode, written.journal, written.cores, written.quorum),
-        (silent.client, silent.auth, silent.znode, silent.journal, silent.cores, silent.quorum)
+        Config { config_text: BASE.to_owned(), effective: Vec::new(), warnings: Vec::new(), ..written },
+        Config { effective: Vec::new(), ..silent }
     );
 }
 
@@ -270,12 +268,12 @@ fn native_booleans_are_strict_and_property_booleans_lenient() {
         vec!["/c/zoo.cfg:3: digest.enabled=yes is read as false, as ZooKeeper does; write true or false"]
     );
     // Texts that must match exactly.
-    assert!(good("skipACL=YES").auth.skip_acl.eq(&false));
+    assert!(good("skipACL=YES").auth.rules.skip_acl.eq(&false));
     let open = good("skipACL=yes\nforceSync=no");
-    assert!(open.auth.skip_acl && !open.journal.force_sync);
+    assert!(open.auth.rules.skip_acl && !open.journal.force_sync);
     assert!(warnings(&open)[0].starts_with("/c/zoo.cfg:3: skipACL=yes: every client"));
     assert!(warnings(&open)[1].starts_with("/c/zoo.cfg:4: forceSync=no: acknowledged writes can be lost"));
-    assert!(good("forceSync=No").journal.force_sync && good("leaderServes=NO").quorum.leader_serves);
+    assert!(good("forceSync=No").journal.force_sync && good("leaderServes=NO").quorum.member.leader_serves);
 }
 
 #[test]
@@ -284,7 +282,7 @@ fn property_numbers_fall_back_with_a_warning() {
         "globalOutstandingLimit=many\nsnapCount=0x10\nfsync.warningthresholdms=-4\nconnection_throttle_drop_increase=2.5",
     );
     assert_eq!(config.client.global_outstanding_limit, 1000);
-    assert_eq!(config.journal.snap_count, 16);
+    assert_eq!(config.journal.snapshots.snap_count, 16);
     assert_eq!(config.journal.fsync_warning_threshold_ms, 1000);
     assert_eq!(config.client.connection_throttle.drop_increase, 0.02);
     let found = warnings(&config);
@@ -302,17 +300,27 @@ fn special_values_mean_what_they_mean_in_zookeeper() {
         (0, 0, Some(100))
     );
     assert_eq!(
-        (config.journal.snap_count, config.journal.snap_size_limit_bytes, config.journal.txn_log_size_limit_bytes),
+        (
+            config.journal.snapshots.snap_count,
+            config.journal.snapshots.snap_bytes,
+            config.journal.txn_log_size_limit_bytes
+        ),
         (2, None, Some(4096))
     );
     assert_eq!(config.client.large_request_threshold_bytes, None);
-    assert_eq!((config.journal.snap_retain_count, config.journal.purge_interval_ms), (3, 7_200_000));
+    assert_eq!(
+        (config.journal.snapshots.retain_count, config.journal.snapshots.purge_interval_ms),
+        (3, Some(7_200_000))
+    );
     assert_eq!(config.journal.segment_bytes(), 4096);
     assert_eq!(good("txnLogSizeLimitInKb=999999").journal.segment_bytes(), 64 << 20, "it is a limit, not a size");
     assert_eq!(good("preAllocSize=16384").journal.segment_bytes(), 16 << 20);
-    assert_eq!((config.quorum.commit_log_count, config.quorum.snapshot_size_factor), (500, None));
-    assert_eq!(good("autopurge.purgeInterval=90m").journal.purge_interval_ms, 5_400_000);
-    assert_eq!(good("DigestAuthenticationProvider.digestAlg=sha3-256").auth.digest_algorithm, DigestAlg::Sha3_256);
+    assert_eq!(
+        (config.quorum.member.catch_up.commit_log_count, config.quorum.member.catch_up.snapshot_size_factor),
+        (500, None)
+    );
+    assert_eq!(good("autopurge.purgeInterval=90m").journal.snapshots.purge_interval_ms, Some(5_400_000));
+    assert_eq!(good("DigestAuthenticationProvider.digestAlg=sha3-256").auth.rules.digest_alg, DigestAlg::Sha3_256);
     assert!(!good("extendedTypesEnabled=false").znode.keeps_ttl_znodes());
     assert!(good("extendedTypesEnabled=true").znode.apache_keeps_ttl_znodes());
     assert_eq!(good("tickTime=2000").client.max_session_timeout_ms, 40_000);
@@ -354,8 +362,8 @@ fn keys_without_a_meaning_here_are_not_reported_as_honoured() {
 #[test]
 fn throttle_weights_fall_into_order() {
     let throttle = good("connection_throttle_tokens=100\nconnection_throttle_fill_count=2\nconnection_throttle_weight_enabled=true\nconnection_throttle_local_session_weight=4").client.connection_throttle;
-    assert_eq!((throttle.global_session_weight, throttle.renew_session_weight), (4, 4));
-    assert_eq!((throttle.tokens, throttle.fill_count), (100, 2), "the bucket counts sessions; a shard weighs them");
+    assert_eq!((throttle.new_session_weight, throttle.renew_session_weight), (4, 4));
+    assert_eq!((throttle.tokens, throttle.fill_count), (100, 2), "the bucket counts sessions; the server weighs them");
 }
 
 #[test]
@@ -491,7 +499,7 @@ fn read_only_mode_needs_local_sessions_to_let_anybody_in() {
     let alone = with("readonlymode.enabled=true\n");
     let sessions = |config: &Config| {
         let quorum = &config.quorum;
-        (quorum.read_only_mode, quorum.local_sessions_enabled, quorum.local_sessions_upgrading_enabled)
+        (quorum.member.read_only_mode, quorum.member.local_sessions, quorum.member.local_sessions_upgrading)
     };
     assert_eq!(sessions(&alone), (true, false, false));
     assert!(
@@ -674,7 +682,7 @@ fn a_secured_apache_server_is_understood() {
     assert_eq!((&*secure.tls.trust_store.password.0, secure.tls.client_auth), ("t", ClientAuth::Want));
     assert_eq!(secure.tls.protocols, [Protocol::Tls13, Protocol::Tls12]);
     assert_eq!(secure.tls.suites.len(), 2);
-    assert_eq!(config.auth.x509_super.as_deref(), Some("CN=root"));
+    assert_eq!(config.auth.rules.x509_super.as_deref(), Some("CN=root"));
     assert_eq!(config.startable(), Ok(()));
     let said = warnings(&config);
     assert!(said.len() == 3 && said[1].contains("TLSv1.1") && said[2].contains("_CBC_SHA"), "{said:?}");
@@ -744,7 +752,7 @@ fn tls_settings_that_cannot_work_say_what_would() {
     assert!(warnings(&good("ssl.keyStor.location=/x")).join("").contains("not a known key"));
     let plain = good("ssl.crl=true");
     assert_eq!(
-        (plain.startable(), plain.auth.x509_enabled),
+        (plain.startable(), plain.auth.rules.x509_enabled),
         (Ok(()), false),
         "without a port for TLS it asks for nothing"
     );
@@ -769,8 +777,8 @@ fn clients_may_log_in_as_the_login_file_says() {
     let (auth, login) = (&config.auth, config.auth.login.as_ref().unwrap());
     let Mechanism::DigestMd5(users) = &login.mechanism else { panic!("{login:?}") };
     assert_eq!((users.password("me"), users.password("super")), (Some("hunter3"), Some("hunter4")));
-    assert_eq!((&auth.sasl_supers[..], auth.keeps_sasl_failed), (&["me".to_owned(), "you".to_owned()][..], true));
-    assert_eq!((auth.sasl_enabled, &auth.enforce_auth_schemes[..]), (true, &["sasl".to_owned()][..]));
+    assert_eq!((&auth.rules.sasl_supers[..], auth.keeps_sasl_failed), (&["me".to_owned(), "you".to_owned()][..], true));
+    assert_eq!((auth.rules.sasl_enabled, &auth.enforce_auth_schemes[..]), (true, &["sasl".to_owned()][..]));
     assert_eq!((config.startable(), warnings(&config)), (Ok(()), vec![]));
     assert!(login.line().contains("2 users (section Server of /c/jaas.conf"), "{}", login.line());
     assert!(!format!("{:?}{:?}{:?}", config.auth, config.effective, config.warnings).contains("hunter"));
@@ -979,7 +987,7 @@ fn secrets_stay_out_of_the_report() {
     let short = World::default().with("/c/zoo.cfg", &format!("{BASE}ringkeeper.sessionSecret=hunter2"));
     assert!(!short.load().unwrap_err().to_string().contains("hunter2"));
     let config = good("DigestAuthenticationProvider.superDigest=super:hunter2");
-    assert_eq!(config.auth.super_digest.as_deref(), Some("super:hunter2"));
+    assert_eq!(config.auth.rules.super_digest.as_deref(), Some("super:hunter2"));
     assert!(config.effective.iter().all(|setting| !setting.value.contains("hunter2")));
     let world = World::default().with("/c/zoo.cfg", &format!("{BASE}ssl.keyStore.password=hunter2"));
     assert!(world.load().unwrap().warnings.iter().all(|notice| !notice.text.contains("hunter2")));
@@ -1245,7 +1253,7 @@ fn a_server_line_names_the_tls_port() {
         let config = member_with_ports(ports, &format!("{KEY_STORE}{settings}"), None).unwrap();
         let found = [config.client.client_addr, config.client.secure.addr];
         assert_eq!(found, expected.map(|at| at.map(|at| at.parse().unwrap())), "{ports}");
-        assert!(config.auth.x509_enabled && warnings(&config).is_empty(), "{ports}");
+        assert!(config.auth.rules.x509_enabled && warnings(&config).is_empty(), "{ports}");
     }
     for (ports, settings, part) in [
         (";;2281", "secureClientPort=2282", "but secureClientPort and secureClientPortAddress say 0.0.0.0:2282"),
@@ -1287,7 +1295,7 @@ fn a_reconfig_may_open_a_tls_port_only_if_every_tls_setting_would_be_honoured() 
         assert!(secure(&settings).obstacle.is_some_and(|it| it.contains(fault)), "{fault}");
         assert!(member_with_ports(";2181;2281", &settings, Some(7)).is_err(), "{fault}");
     }
-    assert!(member_with_ports(";2181", &ready, None).unwrap().auth.x509_enabled);
+    assert!(member_with_ports(";2181", &ready, None).unwrap().auth.rules.x509_enabled);
     assert!(
         member_with_ports(";2181", &format!("{ready}enforce.auth.enabled=true\nenforce.auth.schemes=x509"), None)
             .is_err()

@@ -44,7 +44,7 @@ use super::effects::DiskSettings;
 use super::files::DataDirs;
 use super::identity::Label;
 use super::journal_file::JournalFile;
-use crate::executor::helper::News;
+use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
 impl DataDirs {
@@ -234,7 +234,7 @@ impl ProgressWriter {
         let (pending, rewound) = (Arc::new(Mutex::new(PendingWork::default())), Arc::new(News::new(executor)));
         let ((wake_sender, wakeups), (ends, ended)) = (mpsc::sync_channel(1), mpsc::channel());
         let (thread_pending, rewind_results) = (pending.clone(), rewound.clone());
-        std::thread::Builder::new().name("scribe".to_owned()).spawn(move || {
+        std::thread::Builder::new().name("progress-files".to_owned()).spawn(move || {
             let files = settings.dirs.folders().map(ProgressFile::new).collect();
             ProgressThread { settings, files, written: Ledger::default(), has_warned: false }.run(
                 &thread_pending,

@@ -4,29 +4,14 @@ use std::hash::RandomState;
 
 use ringkeeper_auth::sasl::{Mechanism, Principals};
 use ringkeeper_config::{AuthConfig, Config, Machine, memory};
-use ringkeeper_machines::replica::{self, ReaperSettings, SnapshotSettings, TreeLimit};
+use ringkeeper_machines::replica::{self, TreeLimit};
 use ringkeeper_machines::shard::{self, Authenticator, ConnectionThrottle};
 use ringkeeper_state::prep::Rules;
-use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::random;
 use ringkeeper_wire::base::{HashSecret, ShardId, limits};
 
 use super::ensemble::ensemble_settings;
-
-pub(super) fn auth_rules(auth: &AuthConfig) -> AuthRules {
-    AuthRules {
-        skip_acl: auth.skip_acl,
-        digest_enabled: auth.digest_enabled,
-        digest_alg: auth.digest_algorithm,
-        super_digest: auth.super_digest.clone(),
-        x509_enabled: auth.x509_enabled,
-        x509_super: auth.x509_super.clone(),
-        sasl_enabled: auth.sasl_enabled,
-        sasl_supers: auth.sasl_supers.clone(),
-        sasl_anybody: auth.sasl_anybody.clone(),
-    }
-}
 
 /// With early commit, a follower that forms a quorum with the leader commits without waiting for COMMIT. It is used
 /// from this round-trip time on. Below it, the extra packet costs about as much as it saves.
@@ -46,11 +31,10 @@ fn apache_limits(Config { client, .. }: &Config) -> Option<replica::ApacheLimits
 
 pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Settings {
     let (journal, znode) = (&config.journal, &config.znode);
-    let never_used_ms = znode.container_max_never_used_interval_ms;
     replica::Settings {
         ensemble: ensemble_settings(config),
         rules: Rules {
-            auth: auth_rules(&config.auth),
+            auth: config.auth.rules.clone(),
             extended_types: znode.keeps_ttl_znodes(),
             enforce_quota: config.auth.enforce_quota,
         },
@@ -70,18 +54,9 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Se
         digest: journal.digest_enabled,
         close_session_lists_ephemerals: journal.close_session_txn_enabled,
         heal_from_peers: config.ensemble.is_some(),
-        commit_log_count: if config.ensemble.is_some() { config.quorum.commit_log_count as usize } else { 0 },
-        snapshots: SnapshotSettings {
-            snap_count: u64::from(journal.snap_count),
-            snap_bytes: journal.snap_size_limit_bytes,
-            retain_count: journal.snap_retain_count as usize,
-            purge_interval_ms: (journal.purge_interval_ms > 0).then_some(journal.purge_interval_ms),
-        },
-        reaper: ReaperSettings {
-            check_interval_ms: u64::from(znode.container_check_interval_ms),
-            max_per_minute: u64::from(znode.container_max_per_minute),
-            max_never_used_ms: (never_used_ms > 0).then_some(never_used_ms),
-        },
+        commit_log_count: config.ensemble.as_ref().map_or(0, |_| config.quorum.member.catch_up.commit_log_count),
+        snapshots: journal.snapshots.clone(),
+        reaper: znode.reaper.clone(),
         tree_limit: tree_limit(config),
         purges_when_full: config.journal.purge_when_full,
         snapshots_by_bytes: config.snapshots_by_bytes(),
@@ -113,14 +88,26 @@ fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard
     Some(shard::Login { judge, keeps_failed: auth.keeps_sasl_failed })
 }
 
+fn connection_throttle(Config { client, ensemble, quorum, .. }: &Config) -> ConnectionThrottle {
+    let mut throttle = client.connection_throttle;
+    // With weights, the settings count global sessions, and the bucket counts their tokens (parity RT-41).
+    if throttle.weighted {
+        throttle.tokens = throttle.tokens.saturating_mul(throttle.new_session_weight);
+        throttle.fill_count = throttle.fill_count.saturating_mul(throttle.new_session_weight);
+    }
+    if ensemble.is_some() && quorum.member.local_sessions {
+        throttle.new_session_weight = client.local_session_weight;
+    }
+    throttle
+}
+
 pub(super) fn shard_settings(
     config: &Config,
     kerberos: Option<&KerberosAcceptor>,
     shard: u16,
     shard_count: u16,
 ) -> shard::Settings {
-    let (client, throttle) = (&config.client, &config.client.connection_throttle);
-    let opens_local_sessions = config.ensemble.is_some() && config.quorum.local_sessions_enabled;
+    let client = &config.client;
     shard::Settings {
         shard: ShardId(shard),
         shard_count,
@@ -132,7 +119,7 @@ pub(super) fn shard_settings(
         session_timeout_min_ms: client.min_session_timeout_ms as i32,
         session_timeout_max_ms: client.max_session_timeout_ms as i32,
         sessionless_timeout_ms: u64::from(client.sessionless_cnxn_timeout_ms),
-        auth: auth_rules(&config.auth),
+        auth: config.auth.rules.clone(),
         passwords: config.auth.passwords.clone(),
         ensemble_names: config.auth.ensemble_enabled.then(|| config.auth.ensemble_names.clone()),
         login: login(&config.auth, kerberos),
@@ -140,21 +127,7 @@ pub(super) fn shard_settings(
         outstanding_max: client.global_outstanding_limit,
         large_request_bytes: client.large_request_threshold_bytes.map(|bytes| bytes as usize),
         large_requests_bytes_max: client.large_request_max_bytes as usize,
-        connection_throttle: ConnectionThrottle {
-            tokens: throttle.tokens,
-            fill_time_ms: u64::from(throttle.fill_time_ms),
-            fill_count: throttle.fill_count,
-            freeze_time_ms: throttle.freeze_time_ms.map(u64::from),
-            drop_increase: throttle.drop_increase,
-            drop_decrease: throttle.drop_decrease,
-            decrease_ratio: throttle.decrease_ratio,
-            weighted: throttle.weight_enabled,
-            new_session_weight: match opens_local_sessions {
-                true => throttle.local_session_weight,
-                false => throttle.global_session_weight,
-            },
-            renew_session_weight: throttle.renew_session_weight,
-        },
+        connection_throttle: connection_throttle(config),
         request_throttle_max: client.request_throttle.max_requests,
         throttled_op_wait_ms: u64::from(client.request_throttle.throttled_op_wait_time_ms),
         slow_ms: client.slow_request_ms.unwrap_or(u64::MAX),

@@ -17,7 +17,7 @@ use super::tls::{Stage, member, settings};
 use super::*;
 use crate::clients::accept::TlsMode;
 use crate::disk::dynamic_config::{ZooCfg, write_key};
-use crate::executor::helper::News;
+use crate::executor::queues::News;
 use crate::executor::wake::Wake;
 
 const UNKNOWN: &str = "127.66.0.1";
@@ -54,9 +54,9 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
         let wake = Wake::new().unwrap();
         let client_listeners = Arc::new(News::new(wake.clone()));
         let options = ClientOptions { backlog: 1, keepalive: KeepAlive::Off, keyring: Err(String::new()) };
-        peers.with_rebinder(Some(
-            Rebinder::start(setup, &bound, IpStack::Ipv4, options, client_listeners, wake, names).unwrap(),
-        ))
+        let (clients, housekeeping) = ((options, client_listeners), Housekeeping::for_tests());
+        let rebinder = Rebinder::start(setup, &bound, IpStack::Ipv4, clients, wake, names, housekeeping);
+        peers.with_rebinder(Some(rebinder.unwrap()))
     })
 }
 
