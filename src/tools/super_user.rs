@@ -1,7 +1,7 @@
 //! `super-user`: creates the password of the digest user `super`, and adds its hash to zoo.cfg.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,8 @@ use ringkeeper_state::tree::auth::{DigestAlg, digest_id};
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::saved;
+
+use crate::operate::with_path;
 
 const KEY: &str = "DigestAuthenticationProvider.superDigest";
 
@@ -29,7 +31,7 @@ pub struct SuperUserArgs {
 /// Changes no file if any zoo.cfg already has a super user with another password.
 pub fn run(args: &SuperUserArgs) -> Result<(), String> {
     let file = &args.password_file;
-    let is_new = !file.try_exists().map_err(path_error(file))?;
+    let is_new = !file.try_exists().map_err(with_path(file))?;
     let password = if is_new { super::new_secret() } else { read_password(file)? };
     if password.is_empty() || password.contains('\n') {
         return Err(format!("{} is not a password file: it must have exactly one line", file.display()));
@@ -42,12 +44,12 @@ pub fn run(args: &SuperUserArgs) -> Result<(), String> {
             file.with_added_extension("tmp"),
             File::options().write(true).create_new(true).mode(0o600),
         );
-        draft.and_then(|draft| draft.finish_with(format!("{password}\n").as_bytes())).map_err(path_error(file))?;
+        draft.and_then(|draft| draft.finish_with(format!("{password}\n").as_bytes())).map_err(with_path(file))?;
     }
     for zoo_cfg in &args.zoo_cfgs {
         let text = line_to_append(zoo_cfg, digest)?;
         let opened = File::options().append(true).open(zoo_cfg);
-        opened.and_then(|mut opened| opened.write_all(text.as_bytes())).map_err(path_error(zoo_cfg))?;
+        opened.and_then(|mut opened| opened.write_all(text.as_bytes())).map_err(with_path(zoo_cfg))?;
         outln!("{} now defines the super user. This takes effect when the server next starts.", zoo_cfg.display());
     }
     if args.zoo_cfgs.is_empty() {
@@ -59,7 +61,7 @@ pub fn run(args: &SuperUserArgs) -> Result<(), String> {
 
 /// The line to append to `zoo_cfg`. Empty if the setting is already there.
 fn line_to_append(zoo_cfg: &Path, digest: impl Fn(DigestAlg) -> String) -> Result<String, String> {
-    let bytes = fs::read(zoo_cfg).map_err(path_error(zoo_cfg))?;
+    let bytes = fs::read(zoo_cfg).map_err(with_path(zoo_cfg))?;
     // Ignore errors in other settings: the file may be unfinished, or meant for another host.
     let config = assemble_all(&Request::file(zoo_cfg), &Machine).0;
     let (wanted, name) = (digest(config.auth.rules.digest_alg), zoo_cfg.display());
@@ -81,8 +83,4 @@ fn line_to_append(zoo_cfg: &Path, digest: impl Fn(DigestAlg) -> String) -> Resul
             ))
         }
     }
-}
-
-fn path_error(file: &Path) -> impl Fn(io::Error) -> String + '_ {
-    move |error| format!("{}: {error}", file.display())
 }

@@ -8,6 +8,7 @@ use ringkeeper_convert::ConvertError;
 
 use super::directories;
 use super::volumes::Volumes;
+use crate::text::host_name;
 
 /// The generated zoo.cfg, relative to `dataDir`. It must be on the volume, because the root file system is read-only
 /// and a reconfig stores the member list beside zoo.cfg.
@@ -59,8 +60,4 @@ impl Layout {
             _ => None,
         }
     }
-}
-
-pub(super) fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

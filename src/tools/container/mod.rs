@@ -118,7 +118,7 @@ fn serve_after(is_ready: impl Fn() -> bool) -> CommandError {
 fn configure(variables: &mut Environment<'_>) -> Outcome<(Layout, Written, Vec<Setting>)> {
     let layout = Layout::find(variables)??;
     let zoo_cfg = layout.zoo_cfg();
-    let id = variables.server_id(&layout::host_name())?;
+    let id = variables.server_id(&crate::text::host_name())?;
     let (mut generated, flags) = (Written::default(), variables.kafka_flags());
     if let Layout::Written(places, _) = &layout {
         check_roles(&places.data, &places.journal).map_err(ConvertError::Layout)?;

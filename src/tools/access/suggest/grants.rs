@@ -5,10 +5,10 @@
 //! of, and an entry on a parent reaches no child that has a rule of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::successors;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ringkeeper_config::access::write::quoted;
+use ringkeeper_history::undo::upwards;
 use ringkeeper_remote::evidence::{Evidence, Rules, Znode};
 use ringkeeper_state::access::{AccessRules, Action, Requester};
 use ringkeeper_wire::base::{Acl, Id, Perms, path};
@@ -54,10 +54,6 @@ fn entries_by_path(rules: &Rules) -> impl Iterator<Item = (String, Entries)> {
         listed.iter().for_each(|((scheme, id), perms)| *entries.entry(Id::new(scheme, id)).or_default() |= perms);
         (path.clone(), entries)
     })
-}
-
-fn ancestors_and_self(path: &str) -> impl Iterator<Item = &str> {
-    successors(Some(path), |it| path::parent(it))
 }
 
 pub(super) fn requester(id: &Id) -> Requester<'_> {
@@ -139,7 +135,7 @@ impl<'a> Builder<'a> {
 
     /// The innermost kept rule that covers `path`.
     fn kept_rule(&self, path: &str) -> Option<(&String, &Entries)> {
-        ancestors_and_self(path).find_map(|it| self.kept.get_key_value(it))
+        upwards(path).find_map(|it| self.kept.get_key_value(it))
     }
 
     /// Whether the operator has already said who may use `path`, or has left it open to all.
@@ -208,7 +204,7 @@ impl<'a> Builder<'a> {
             if !is_parent || all.iter().any(|other| other.is_write() && is_at_or_below(&other.path, top)) {
                 continue;
             }
-            for path in Vec::from_iter(ancestors_and_self(&it.path).take_while(|path| self.may_vanish(path))) {
+            for path in Vec::from_iter(upwards(&it.path).take_while(|path| self.may_vanish(path))) {
                 let top = if is_at_or_below(path, top) { top } else { path };
                 if !tops.contains(&top) {
                     self.close_children(top);
@@ -359,7 +355,7 @@ impl<'a> Builder<'a> {
     fn warn_of_partial_rights(&mut self, id: &Id, top: &str, uses: &[Use]) {
         let rules = &self.suggestion.rules;
         let written = uses.iter().filter(|it| it.is_write() && is_at_or_below(&it.path, top));
-        let written = written.filter_map(|it| ancestors_and_self(&it.path).find(|it| rules.contains_key(*it)));
+        let written = written.filter_map(|it| upwards(&it.path).find(|it| rules.contains_key(*it)));
         let mut partial = BTreeSet::from_iter(written.map(str::to_owned));
         if self.has_all(id, top) {
             let is_only_read = |it: &String| rules[it].entries.values().max() == Some(&Perms::READ);
@@ -405,8 +401,8 @@ impl<'a> Builder<'a> {
     /// missing container even if they only want to read it.
     fn warn_of_containers(&mut self, id: &Id, uses: &[Use]) {
         let is_transient = |path: &&str| matches!(self.znodes.get(*path), Some(Some(Znode { is_transient: true, .. })));
-        for path in BTreeSet::from_iter(uses.iter().flat_map(|it| ancestors_and_self(&it.path)).filter(is_transient)) {
-            let Some(top) = ancestors_and_self(path).find(|it| self.suggestion.rules.contains_key(*it)) else {
+        for path in BTreeSet::from_iter(uses.iter().flat_map(|it| upwards(&it.path)).filter(is_transient)) {
+            let Some(top) = upwards(path).find(|it| self.suggestion.rules.contains_key(*it)) else {
                 continue;
             };
             let rule = self.suggestion.rules.get_mut(top).expect("found above");
