@@ -48,6 +48,14 @@ impl Moment {
             format!("{:?} is not a valid time or zxid; {advice}", &text[..text.floor_char_boundary(64)])
         })
     }
+
+    /// Whether a transaction with this zxid and time comes after the moment.
+    pub fn is_before(self, zxid: Zxid, time: WallMs) -> bool {
+        match self {
+            Moment::Time(own) => own < time,
+            Moment::Zxid(own) => own < zxid,
+        }
+    }
 }
 
 /// The form in a URL, which [`Moment::parse`] reads.

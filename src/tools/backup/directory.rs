@@ -152,10 +152,7 @@ impl Replayed {
             Frame::Records(records) => {
                 for entry in entries(records) {
                     let entry = entry?;
-                    self.has_more = until.is_some_and(|until| match until {
-                        Moment::Time(time) => entry.header.time > time,
-                        Moment::Zxid(zxid) => entry.header.zxid > zxid,
-                    });
+                    self.has_more = until.is_some_and(|until| until.is_before(entry.header.zxid, entry.header.time));
                     if self.has_more {
                         break;
                     }
@@ -203,10 +200,7 @@ impl LogHeader {
     }
 
     pub(super) fn is_at_or_before(&self, moment: Moment) -> bool {
-        match moment {
-            Moment::Time(time) => self.time <= time,
-            Moment::Zxid(zxid) => self.zxid <= zxid,
-        }
+        !moment.is_before(self.zxid, self.time)
     }
 }
 

@@ -4,7 +4,7 @@ use ringkeeper_history::answers::{Changes, Known, Past};
 use ringkeeper_history::caveats::Caveat;
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::{Query, UnlistedEnds};
-use ringkeeper_wire::codec::txn::{Entry, TxnHeader};
+use ringkeeper_wire::codec::txn::Entry;
 
 use super::directory::{Part, parts};
 use super::log::{Frame, LogError, entries};
@@ -38,7 +38,7 @@ impl Backup {
         for (at, part) in parts.iter().enumerate().rev() {
             let (mut found, mut ends) = (Vec::new(), UnlistedEnds::default());
             let read = each_of(part, &mut |entry| {
-                let is_after = |moment| is_after(&entry.header, moment);
+                let is_after = |moment: Moment| moment.is_before(entry.header.zxid, entry.header.time);
                 // A closeSession may delete ephemeral znodes without listing their paths. `check` detects that from a
                 // change of the tree's digest. Such deletions cannot be shown, so the answer gets one warning.
                 let is_unlisted = ends.check(entry) == Some(true);
@@ -86,12 +86,5 @@ fn each_of(part: &Part<'_>, visit: &mut dyn FnMut(&Entry<'_>)) -> Outcome {
             Err(LogError::Damaged(why)) => Err(why),
         }
         .map_err(with_path(&part.log()))?;
-    }
-}
-
-fn is_after(header: &TxnHeader, moment: Moment) -> bool {
-    match moment {
-        Moment::Time(time) => header.time > time,
-        Moment::Zxid(zxid) => header.zxid > zxid,
     }
 }
