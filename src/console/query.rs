@@ -31,7 +31,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 use super::forbidden;
 use super::purge_throttle::{PurgeThrottle, Purpose};
 use super::user::User;
-use ringkeeper_http::Failure;
+use ringkeeper_http::{Failure, unavailable};
 
 /// Two queries may run at a time.
 static SLOTS: Semaphore = Semaphore::const_new(2);
@@ -126,7 +126,7 @@ impl QuerySlot {
                 let _ = answer.send(throttle.finish(with_staleness(found, staleness)));
             };
         self.open(work).await?;
-        answered.await.map_err(unavailable)?
+        answered.await.map_err(|why| unavailable(why.to_string()))?
     }
 
     /// Runs `query`, and streams its output as binary [`records`], without a limit on size or time. The HTTP status is
@@ -246,10 +246,6 @@ impl Write for Sender {
     }
 }
 
-fn unavailable(why: impl ToString) -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string())
-}
-
 fn with_staleness<T: QueryResult>(found: Result<T, Error>, staleness: Option<Caveat>) -> Result<T, Failure> {
     let mut found = found.map_err(failure)?;
     found.as_mut().caveats.extend(staleness);
@@ -263,7 +259,7 @@ async fn standing(user: &User) -> Result<Standing, Failure> {
     loop {
         let standing = user.console.control.machines.replica(|replica, _, _| replica.standing()).await?;
         let why = "this server's data is being replaced: ask again later, or ask another member [RK2131]";
-        let standing = standing.ok_or_else(|| Failure::new(StatusCode::SERVICE_UNAVAILABLE, why))?;
+        let standing = standing.ok_or_else(|| unavailable(why))?;
         let target_zxid = *target_zxid.get_or_insert(standing.committed);
         if !target_zxid.is_some_and(|target_zxid| is_behind(standing.durable.through, target_zxid))
             || started_at.elapsed() > CATCH_UP_TIMEOUT

@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 use super::pace::Pace;
 use super::rate_limit::{Permit, RateLimiter};
-use super::{Caller, Control, Failure, Machines, aside};
+use super::{Caller, Control, Failure, Machines, aside, unavailable};
 
 /// How long a purge may take to free disk space for a restore.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,8 +50,7 @@ impl Control {
 }
 
 pub(crate) fn disabled_error(key: &str) -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is switched off by {key}=false"))
-        .with_code(Code::SwitchedOff)
+    unavailable(format!("The command is switched off by {key}=false")).with_code(Code::SwitchedOff)
 }
 
 fn not_restored(status: StatusCode, why: &str) -> Failure {

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use super::access::{ALL_ACTIONS, Recording};
 use super::visibility::prefix;
-use super::{Control, Failure, backup, jackson};
+use super::{Control, Failure, backup, bad_request, jackson, unavailable};
 
 type PathFilter<'a> = dyn Fn(&str) -> bool + 'a;
 
@@ -264,17 +264,11 @@ async fn survey_for_list(kind: SurveyKind, control: &Control) -> Result<(Arc<Rep
     let Ok(Ok(permit)) =
         timeout(Duration::from_millis(limits::MACHINE_CALL_MS), control.lists.clone().acquire_owned()).await
     else {
-        return Err(Failure::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "The server is still sending long lists to other callers; try again",
-        ));
+        return Err(unavailable("The server is still sending long lists to other callers; try again"));
     };
     let report = control.machines.survey(kind).await?;
     if report.is_too_long() {
-        return Err(Failure::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "The list does not fit into ringkeeper.clientMemoryMb",
-        ));
+        return Err(unavailable("The list does not fit into ringkeeper.clientMemoryMb"));
     }
     Ok((report, permit))
 }
@@ -340,14 +334,13 @@ async fn system_properties(control: &Control) -> Result<Value, Failure> {
 }
 
 async fn shed(body: Body, control: &Control) -> Result<Value, Failure> {
-    let bad = |why: &str| Failure::new(StatusCode::BAD_REQUEST, why);
-    let unreadable = |why: String| bad(&format!("Invalid JSON or failed to read request body: {why}"));
+    let unreadable = |why: String| bad_request(format!("Invalid JSON or failed to read request body: {why}"));
     let body = timeout(control.idle_timeout(), to_bytes(body, limits::HTTP_BODY_BYTES_MAX)).await;
     let body = body.map_err(|why| unreadable(why.to_string()))?.map_err(|why| unreadable(why.to_string()))?;
     let requested: Value = serde_json::from_slice(&body).map_err(|why| unreadable(why.to_string()))?;
-    let requested = requested.get("percentage").ok_or_else(|| bad("Missing required field: percentage"))?;
+    let requested = requested.get("percentage").ok_or_else(|| bad_request("Missing required field: percentage"))?;
     let percentage = requested.as_u64().or_else(|| requested.as_str()?.parse().ok()).filter(|number| *number <= 100);
-    let percentage = percentage.ok_or_else(|| bad("Percentage must be between 0 and 100"))?;
+    let percentage = percentage.ok_or_else(|| bad_request("Percentage must be between 0 and 100"))?;
     let closed: usize =
         control.machines.shards(move |shard, now, out| shard.shed(percentage, now, out)).await?.iter().sum();
     if closed > 0 {

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::{Answer, bad_request, forbidden};
+use crate::{Answer, bad_request, forbidden, unavailable};
 use crate::{Control, Failure};
 
 /// How often the replica is asked whether the session has ended.
@@ -72,10 +72,6 @@ pub async fn end(control: Control, target: Target, ids: Vec<Id>) -> Answer {
         answer
     });
     task.await.expect("a panic ends the process")
-}
-
-fn unavailable(why: &str) -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, why)
 }
 
 fn leader_cannot_wait() -> Failure {

@@ -201,3 +201,7 @@ pub fn forbidden(why: impl Into<String>) -> Failure {
 pub fn bad_request(why: impl Into<String>) -> Failure {
     Failure::new(StatusCode::BAD_REQUEST, why)
 }
+
+pub fn unavailable(why: impl Into<String>) -> Failure {
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, why)
+}

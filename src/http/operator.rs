@@ -7,7 +7,6 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use axum::http::StatusCode;
 use axum::http::request::Parts;
 use ringkeeper_state::access::Action;
 use ringkeeper_state::tree::acl::{SUPER, permits};
@@ -71,7 +70,7 @@ impl Control {
         if !self.config.http.open_to_world {
             let why = "Not authorized: log in as the super user, or run the command on the server's host as a user who \
                        can read its data directory";
-            return Err(Failure::new(StatusCode::FORBIDDEN, why));
+            return Err(forbidden(why));
         }
         let root =
             self.machines.shard(|shard, _, _| shard.tree().get("/").expect("every tree has a root").acl().to_vec());

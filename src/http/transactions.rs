@@ -45,7 +45,7 @@ use tokio::time::timeout;
 
 use super::access::Recording;
 use super::commands::{LongAnswer, reject_cross_site};
-use super::{Caller, Control, Failure, aside, backup, forgetting};
+use super::{Caller, Control, Failure, aside, backup, forgetting, unavailable};
 use crate::locked;
 
 /// An answer ends with the record that makes it longer than this.
@@ -105,7 +105,7 @@ impl Readable {
         // A member without a leader may still serve in read-only mode, but does not know what is committed.
         // `list_version` is `None` on a standalone server, which needs no leader.
         if !replica.is_serving() || replica.list_version().is_some() && replica.leader().is_none() {
-            return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "this server is not in a quorum"));
+            return Err(unavailable("this server is not in a quorum"));
         }
         if after > committed {
             return Err(Failure::new(StatusCode::CONFLICT, format!("this server has only reached zxid {committed}")));
@@ -219,7 +219,7 @@ async fn read_next_records(
     let Readers { permits, bookmarks } = &*control.readers;
     let Ok(Ok(permit)) = timeout(Duration::from_millis(limits::MACHINE_CALL_MS), permits.clone().acquire_owned()).await
     else {
-        return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "other callers are reading the journal; try again"));
+        return Err(unavailable("other callers are reading the journal; try again"));
     };
     let bookmark = {
         let mut bookmarks = locked(bookmarks);
