@@ -28,7 +28,7 @@ const PURGE_REMARK: &str = "The server was purging a nearly full disk during thi
                           the deleted part of the history";
 
 /// All listings share one budget, so that many short ones cannot take more of the disk than one long one.
-static BUDGET: Mutex<Budget> = Mutex::new(Budget::new());
+static BUDGET: Mutex<Budget> = Mutex::new(Budget { full_at: None });
 
 /// A token bucket for the running time of queries.
 struct Budget {
@@ -37,10 +37,6 @@ struct Budget {
 }
 
 impl Budget {
-    const fn new() -> Budget {
-        Budget { full_at: None }
-    }
-
     /// Records that a query ran for `ran` until `now`. Returns how long the query must wait before it continues.
     fn charge(&mut self, ran: Duration, now: Instant) -> Duration {
         let ran = ran.min(CHARGE_MAX);
@@ -168,7 +164,7 @@ mod tests {
     fn queries_run_at_full_speed_for_three_seconds_and_then_for_a_quarter_of_the_time() {
         for step_ms in [1, 100, 1000] {
             let (start, step) = (Instant::now(), Duration::from_millis(step_ms));
-            let budget = &mut Budget::new();
+            let budget = &mut Budget { full_at: None };
             let mut read = |from, seconds| {
                 reading_time(budget, start + Duration::from_secs(from), Duration::from_secs(seconds), step).as_secs()
             };
@@ -181,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_query_that_was_blocked_by_its_client_delays_others_only_briefly() {
-        let (budget, blocked) = (&mut Budget::new(), Duration::from_secs(600));
+        let (budget, blocked) = (&mut Budget { full_at: None }, Duration::from_secs(600));
         let now = Instant::now() + blocked;
         assert_eq!(budget.charge(blocked, now), Duration::ZERO);
         assert_eq!(budget.charge(Duration::ZERO, now), Duration::ZERO);

@@ -24,8 +24,7 @@ pub(crate) struct MemberQuery {
 
 /// Whether the session exists. `None` if unknown: this server has no leader, or the session may be local to another
 /// member.
-async fn has_session(control: &Control, session: Option<&str>) -> Result<Option<bool>, Failure> {
-    let Some(session) = session.and_then(parse_hex).map(SessionId) else { return Ok(None) };
+async fn session_exists(control: &Control, session: SessionId) -> Result<Option<bool>, Failure> {
     let has_local = control.config.ensemble.is_some() && control.config.quorum.member.local_sessions;
     let found = control.machines.replica(move |replica, _, _| replica.has_session(session)).await?;
     Ok(found.filter(|has| *has || !has_local))
@@ -35,9 +34,9 @@ pub(crate) async fn show(
     State(control): State<Control>,
     Query(query): Query<MemberQuery>,
 ) -> Result<Json<MemberReport>, Failure> {
-    let has_session = has_session(&control, query.session.as_deref()).await?;
-    let mut wait = None;
+    let (mut has_session, mut wait) = (None, None);
     if let Some(session) = query.session.as_deref().and_then(parse_hex).map(SessionId) {
+        has_session = session_exists(&control, session).await?;
         wait = Some(control.machines.replica(move |it, _, _| it.holder_wait(Some(session), EndAt::Expiry)).await?);
     }
     let report = control.machines.survey(SurveyKind::Totals).await?;

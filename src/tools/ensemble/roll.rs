@@ -29,7 +29,7 @@ pub(crate) const LIST_REFUSED: &str =
 /// A client of a whole ensemble: a session, and the client ports of its members.
 pub(crate) struct EnsembleClient {
     /// The connection options from the command line.
-    options: Options,
+    pub options: Options,
     /// For addresses in `--server`, the low byte of that server's id. It is taken from a session id that the server
     /// issued.
     id_low_bytes: BTreeMap<PeerAddress, u8>,
@@ -52,10 +52,6 @@ impl EnsembleClient {
             answers: Mutex::default(),
             session: None,
         }
-    }
-
-    pub(crate) fn options(&self) -> &Options {
-        &self.options
     }
 
     /// One more client port, as if it had been on the command line.

@@ -60,8 +60,7 @@ pub(super) fn without_session(error: &Error, ensemble: &EnsembleClient, form: Fo
         return format!("{LIST_REFUSED}; log in with --user as a user who may read it");
     }
     let Error::Unreachable(_) = error else { return error.to_string() };
-    let answers: Vec<_> =
-        at_once(&ensemble.options().servers, |server| (server.to_string(), ensemble.answer_at(server)));
+    let answers: Vec<_> = at_once(&ensemble.options.servers, |server| (server.to_string(), ensemble.answer_at(server)));
     let count = |wanted: fn(&Answer) -> bool| answers.iter().filter(|(_, answer)| wanted(answer)).count();
     let looking = count(|answer| *answer == Answer::NotServing);
     if looking == 0 || count(|answer| matches!(answer, Answer::Serving { .. })) > 0 {

@@ -125,7 +125,7 @@ fn check_client_port(
     view: &View,
     ensemble: &mut EnsembleClient,
 ) -> Outcome<Member> {
-    let (is_tls, usual_port) = (ensemble.options().tls.is_some(), ensemble.options().servers[0].port);
+    let (is_tls, usual_port) = (ensemble.options.tls.is_some(), ensemble.options.servers[0].port);
     let plain_lines = view.members.values().filter(|it| it.client.is_some()).count();
     if !has_client_port(&line) && plain_lines == view.members.len() && !is_tls {
         return Err(refused("the client port is missing, but all other server.N lines have one").hint(LINE_SYNTAX_HINT));
@@ -136,7 +136,7 @@ fn check_client_port(
     let address = client_address(&line, usual_port, false);
     let speaks_tls = || !matches!(ensemble.answer_at(&address), Answer::Silent(_));
     let speaks_plain = || {
-        let plain = Options { tls: None, connect_timeout: GRACE, ..ensemble.options().clone() };
+        let plain = Options { tls: None, connect_timeout: GRACE, ..ensemble.options.clone() };
         !matches!(Answer::of(&address, ringkeeper_client::ask(&plain, &address, "srvr")), Answer::Silent(_))
     };
     let opens_first_plain_port = plain_lines == 0 && !args.open_port;
@@ -331,7 +331,7 @@ fn transient_reason(error: &Error, ensemble: &EnsembleClient) -> Outcome<String>
         | Error::ConnectionLoss
         | Error::Expired
         | Error::Refused(NewConfigNoQuorum | ReconfigInProgress | ThrottledOp | SessionMoved) => Ok(error.to_string()),
-        Error::Refused(NoAuth) => Err(cannot_ask(match ensemble.options().login {
+        Error::Refused(NoAuth) => Err(cannot_ask(match ensemble.options.login {
             Some(_) => {
                 "this login may not change the members. Check the password, and that the ACL and the access rule of \
                  /zookeeper/config let this user write. For the super user, check that the server has its superDigest"

@@ -48,15 +48,7 @@ impl When {
         let visit = |it: ringkeeper_history::answers::Znode| {
             let depth = within(&top, &it.path)?.trim_end_matches('/').bytes().filter(|byte| *byte == b'/').count();
             let data = it.value.map(Into::into);
-            Some(Visit {
-                path: to_client_path(&it.path),
-                depth,
-                precedes_wait: false,
-                is_last: false,
-                stat: it.stat,
-                data,
-                acl: it.acl,
-            })
+            Some(Visit { path: to_client_path(&it.path), depth, stat: it.stat, data, acl: it.acl, ..Visit::default() })
         };
         let mut visits: Vec<Visit> = past.znodes.into_iter().filter_map(visit).collect();
         visits.sort_by(|a, b| depth_first(&a.path, &b.path));

@@ -66,7 +66,7 @@ pub(super) fn run(wanted: &SetArgs, args: &MemberArgs, ensemble: &mut EnsembleCl
             Err(error) => error,
         };
         if is_refused_login(&error) {
-            return verify_without_login(wanted, &error, ensemble.options());
+            return verify_without_login(wanted, &error, &ensemble.options);
         }
         let why = transient_reason(&error, ensemble)?;
         if wanted.if_serving && is_outage(ensemble) {
@@ -135,7 +135,7 @@ fn voters_at(admin: &str, options: &Options) -> Option<BTreeSet<i64>> {
 
 /// Whether all servers are known to be down. A timeout or a DNS failure does not count: this host may be at fault.
 fn is_outage(ensemble: &EnsembleClient) -> bool {
-    let servers = &ensemble.options().servers;
+    let servers = &ensemble.options.servers;
     let are_down: Vec<bool> =
         at_once(servers, |server| ensemble.answer_at(server) == Answer::NotServing || refuses_connections(server));
     !are_down.contains(&false)
