@@ -560,6 +560,11 @@ mod tests {
 
     use super::*;
 
+    fn titles(ensemble: &Ensemble, points: &[Point], is_wanted: fn(Level) -> bool) -> Vec<&'static str> {
+        let found = findings(&Observations { report: &ensemble.report, ensemble, points, refusals: &[] });
+        found.iter().filter(|it| is_wanted(it.level)).map(|it| it.title).collect()
+    }
+
     #[test]
     fn every_check_names_an_alert() {
         let rules = include_str!("../../deploy/chart/files/alerts.yaml");
@@ -584,13 +589,7 @@ mod tests {
             ];
             Arc::make_mut(&mut report.replica.host).gauges.extend(gauges);
             let ensemble = Ensemble { report: Arc::new(report), ..Ensemble::default() };
-            let found = findings(&Observations {
-                report: &ensemble.report,
-                ensemble: &ensemble,
-                points: &points,
-                refusals: &[],
-            });
-            found.iter().filter(|it| it.level == Level::Bad).map(|it| it.title).collect::<Vec<_>>()
+            titles(&ensemble, &points, |level| level == Level::Bad)
         };
         assert_eq!(bad([1.0, 900.0, 900.0, 900.0], 99_900, 1), ["Slow disk", "Full tree"]);
         assert!(bad([1.0, 1.0, 900.0, 900.0], 99_900, 0).is_empty(), "not yet");
@@ -612,13 +611,7 @@ mod tests {
                 .extend([("tree_memory", 94 - days), ("tree_memory_limit", 100)]);
             let ensemble =
                 Ensemble { report: Arc::new(report), clock_offset_ms: Some(apart_ms), ..Ensemble::default() };
-            let found = findings(&Observations {
-                report: &ensemble.report,
-                ensemble: &ensemble,
-                points: &points,
-                refusals: &[],
-            });
-            found.iter().filter(|it| it.level != Level::Good).map(|it| it.title).collect::<Vec<_>>()
+            titles(&ensemble, &points, |level| level != Level::Good)
         };
         assert!(wrong(970, 100.0, 10, 14, 2000).is_empty());
         assert_eq!(
