@@ -192,14 +192,6 @@ fn poll_members(
         locked(&srvr_replies).insert(id, reply.clone().unwrap_or_default());
         ringkeeper_client::Answer::of(address, reply)
     });
-    let behind = |id| {
-        let (leader_zxid, zxid) = (roll.leader()?.0, roll.zxid(id)?);
-        if roll.is_in_step(id) {
-            Some(0)
-        } else {
-            (zxid.epoch() == leader_zxid.epoch()).then(|| leader_zxid.0 - zxid.0)
-        }
-    };
     let srvr_replies: BTreeMap<ServerId, String> = std::mem::take(&mut locked(&srvr_replies));
     let answers = || srvr_replies.iter().map(|(id, srvr)| (*id, srvr.as_str()));
     let obstacles = Obstacles::of(&roll, answers());
@@ -208,7 +200,7 @@ fn poll_members(
         must_stay: obstacles.may_stop(&roll, &[id]).err(),
         is_critical: roll.has_quorum(&roll.view, &[id]).is_err(),
         would_not_start: obstacles.unstartable.contains(&id),
-        behind: behind(id),
+        behind: roll.behind(id),
         is_voter: roll.view.is_voter(id),
         line: roll.view.members.get(&id).map(|it| it.to_text()),
         console: consoles.get(&id).map(PeerAddress::to_string),

@@ -67,6 +67,16 @@ impl Roll {
                 && (zxid >= leader_zxid || leader_zxid.counter() == 0)
     }
 
+    /// How many transactions the member lags behind the leader. Zxids of different epochs cannot be subtracted.
+    pub fn behind(&self, id: ServerId) -> Option<i64> {
+        let (leader_zxid, zxid) = (self.leader()?.0, self.zxid(id)?);
+        if self.is_in_step(id) {
+            Some(0)
+        } else {
+            (zxid.epoch() == leader_zxid.epoch()).then(|| leader_zxid.0 - zxid.0)
+        }
+    }
+
     /// Whether this server would acknowledge a proposal now.
     pub fn acknowledges(&self, id: ServerId) -> bool {
         self.is_in_step(id) && self.mode(id) != Some("observer")

@@ -51,7 +51,7 @@ impl Row<'_> {
             in_step: member.map(|(id, roll)| roll.is_in_step(id)),
             may_stop: member.map(|(id, roll)| observed.obstacles(roll).may_stop(roll, &[id]).is_ok()),
             zxid: server.srvr.field("Zxid").or_else(|| server.identity()?.zxid.as_deref()),
-            behind: member.and_then(|(id, roll)| behind(roll, id)),
+            behind: member.and_then(|(id, roll)| roll.behind(id)),
             znodes: number("Node count"),
             connections: number("Connections"),
             outstanding: number("Outstanding"),
@@ -82,12 +82,6 @@ impl Row<'_> {
             cell(self.priority),
         ]
     }
-}
-
-/// How many transactions the member lags behind the leader. Zxids of different epochs cannot be subtracted.
-fn behind(roll: &Roll, id: ServerId) -> Option<i64> {
-    let (leader_zxid, zxid) = (roll.leader()?.0, roll.zxid(id)?);
-    if roll.is_in_step(id) { Some(0) } else { (zxid.epoch() == leader_zxid.epoch()).then(|| leader_zxid.0 - zxid.0) }
 }
 
 /// The round-trip time between the leader and this member, from the leader's health page.
