@@ -1,6 +1,6 @@
 //! Opens Apache's snapshots in their three forms: plain, gzip, and the stream format of snappy-java.
 
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 /// Opens a snapshot file. Its first bytes tell the form.
@@ -34,8 +34,7 @@ const SNAPPY_BLOCK_BYTES_MAX: usize = 64 << 20;
 struct Snappy<R> {
     source: R,
     /// The current block, decompressed.
-    block: Vec<u8>,
-    block_offset: usize,
+    block: io::Cursor<Vec<u8>>,
     decoder: snap::raw::Decoder,
 }
 
@@ -46,7 +45,7 @@ impl<R: Read> Snappy<R> {
         if header != SNAPPY_HEADER {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "this is not a stream of snappy-java"));
         }
-        Ok(Snappy { source, block: Vec::new(), block_offset: 0, decoder: snap::raw::Decoder::new() })
+        Ok(Snappy { source, block: io::Cursor::default(), decoder: snap::raw::Decoder::new() })
     }
 
     /// Reads the next block; false at the end of the file.
@@ -72,23 +71,19 @@ impl<R: Read> Snappy<R> {
         if snap::raw::decompress_len(&compressed).map_err(io::Error::other)? > SNAPPY_BLOCK_BYTES_MAX {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a snappy block is too large when unpacked"));
         }
-        self.block = self.decoder.decompress_vec(&compressed).map_err(io::Error::other)?;
-        self.block_offset = 0;
+        self.block = io::Cursor::new(self.decoder.decompress_vec(&compressed).map_err(io::Error::other)?);
         Ok(true)
     }
 }
 
 impl<R: Read> Read for Snappy<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.block_offset == self.block.len() {
+        while self.block.fill_buf()?.is_empty() {
             if !self.next_block()? {
                 return Ok(0);
             }
         }
-        let count = buffer.len().min(self.block.len() - self.block_offset);
-        buffer[..count].copy_from_slice(&self.block[self.block_offset..][..count]);
-        self.block_offset += count;
-        Ok(count)
+        self.block.read(buffer)
     }
 }
 
