@@ -237,13 +237,14 @@ impl Draft {
             Reading::Text(set) => set(self, text),
             // Treat an empty value as unset, because a template has probably left it empty. The keys of Apache's own
             // zoo.cfg parser (`Origin::Native`), such as `dataDir`, handle an empty value in their custom parsers.
-            Reading::Judged(_)
+            Reading::Kept(_) | Reading::Judged(_)
                 if text.is_empty()
                     && key.origin != Origin::Native
                     && !KEYS_WITH_MEANINGFUL_EMPTY_VALUE.contains(&key.name) =>
             {
                 self.notice(NoticeLevel::Info, &setting.place, format!("{} is empty, so it is not set", setting.key));
             }
+            Reading::Kept(keep) => keep(self, setting),
             Reading::Judged(parse) => return parse(self, setting),
         }
         Ok(())

@@ -9,7 +9,6 @@ use super::assemble::{Outside, listener, place_of};
 use super::draft::{Draft, Setting};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, ConfigResult, Place};
-use super::parsers;
 
 /// Settings of the AdminServer and of the Prometheus provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,13 +74,13 @@ pub struct HttpPort {
 pub struct HttpKeys {
     pub admin_enabled: Option<bool>,
     admin_port: Option<u16>,
-    admin_address: Option<Setting>,
+    pub admin_address: Option<Setting>,
     pub admin_unified: bool,
     pub admin_forces_https: bool,
     pub admin_needs_certificate: bool,
     pub admin_uses_client_tls: bool,
     pub prometheus: bool,
-    metrics_host: Option<Setting>,
+    pub metrics_host: Option<Setting>,
     pub metrics_port: Option<u16>,
     pub metrics_tls_port: Option<u16>,
     pub metrics_tls: tls::Settings,
@@ -91,11 +90,6 @@ pub struct HttpKeys {
 
 pub(super) fn admin_port(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.http.admin_port = Some(parse_port(&setting.key, &setting.value, &setting.place)?);
-    Ok(())
-}
-
-pub(super) fn admin_address(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.http.admin_address = Some(parsers::address(draft, setting));
     Ok(())
 }
 
@@ -119,11 +113,6 @@ pub(super) fn metrics_provider(draft: &mut Draft, setting: &Setting) -> ConfigRe
             );
         }
     };
-    Ok(())
-}
-
-pub(super) fn metrics_host(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.http.metrics_host = Some(parsers::address(draft, setting));
     Ok(())
 }
 

@@ -47,6 +47,8 @@ pub enum Reading {
     /// True only if the text is exactly this one.
     Exactly(&'static str, fn(&mut Draft, bool)),
     Text(fn(&mut Draft, &str)),
+    /// Any value is accepted, and passed on with its key and place, for warnings and later errors.
+    Kept(fn(&mut Draft, &Setting)),
     /// A custom parser.
     Judged(fn(&mut Draft, &Setting) -> Result<(), ConfigError>),
 }
@@ -200,7 +202,7 @@ const UNREAD_INT: Reading = Reading::Native(I32_MIN, I32, |_, _| {});
 
 use Class::{Ensemble, Honoured, NotYet, Pointless, Refused};
 use Origin::{Bare, Native, NativeOrProperty, Ours, Property, PropertyOrBare};
-use Reading::{Exactly, Flag, Judged, NativeBool, Number, Real, Text, Unless};
+use Reading::{Exactly, Flag, Judged, Kept, NativeBool, Number, Real, Text, Unless};
 
 const fn key(name: &'static str, origin: Origin, default: &'static str, class: Class, doc: &'static str) -> Key {
     Key { name, origin, default, class, doc }
@@ -211,9 +213,9 @@ const fn key(name: &'static str, origin: Origin, default: &'static str, class: C
 pub static KEYS: &[Key] = &[
     // Basics: CF-20 to CF-34.
     key("clientPort", Native, "", Honoured(Judged(parsers::client_port)), "port for plaintext clients; 0 = any free port"),
-    key("clientPortAddress", Native, "", Honoured(Judged(parsers::client_port_address)), "address or host name that clientPort binds; all addresses when unset"),
+    key("clientPortAddress", Native, "", Honoured(Kept(|d, s| d.client_port_address = Some(parsers::address(d, s)))), "address or host name that clientPort binds; all addresses when unset"),
     key("secureClientPort", Native, "", Honoured(Judged(secure::port)), "port for TLS clients; 0 = any free port"),
-    key("secureClientPortAddress", Native, "", Honoured(Judged(secure::port_address)), "address or host name that secureClientPort binds; all addresses when unset"),
+    key("secureClientPortAddress", Native, "", Honoured(Kept(|d, s| d.secure_client_port_address = Some(parsers::address(d, s)))), "address or host name that secureClientPort binds; all addresses when unset"),
     key("dataDir", Native, "", Honoured(Judged(parsers::data_dir)), "directory of snapshots, myid and epoch files"),
     key("dataLogDir", Native, "", Honoured(Judged(parsers::data_log_dir)), "directory of the journal (the transaction log); dataDir when unset"),
     key("java.net.preferIPv4Stack", Bare, "false", Honoured(Flag(|d, v| d.config.client.prefers_ipv4 = v)), "true = a port on all addresses or on 0.0.0.0 accepts only IPv4"),
@@ -225,13 +227,13 @@ pub static KEYS: &[Key] = &[
     key("clientPortListenBacklog", Native, "-1", Honoured(Reading::Native(I32_MIN, I32, |d, v| d.config.client.listen_backlog = (v > 0).then_some(v as u32))), "listen backlog of the client ports; -1 = the platform's default"),
     key("datadir.autocreate", Property, "true", Honoured(Flag(|d, v| d.config.journal.datadir_autocreate = v)), "create dataDir and dataLogDir if they are missing"),
     key("db.autocreate", Property, "true", Ensemble(Flag(|d, v| d.config.journal.db_autocreate = v)), "allow a member with an empty data directory to help form a new ensemble"),
-    key("serverCnxnFactory", Property, "", Pointless(Judged(parsers::server_cnxn_factory), "ringkeeper has one network layer, which supports TLS"), "selects NIO or Netty for client connections"),
+    key("serverCnxnFactory", Property, "", Pointless(Kept(parsers::server_cnxn_factory), "ringkeeper has one network layer, which supports TLS"), "selects NIO or Netty for client connections"),
 
     // Cluster: CF-40 to CF-75.
-    key("server.*", Native, "", Ensemble(Judged(parsers::member_line)), "a member of the ensemble, for example server.1=zk1:2888:3888;2181 (quorum, election and client port)"),
-    key("group*", Native, "", Ensemble(Judged(parsers::member_line)), "member ids in one group of a hierarchical quorum, for example group.1=1:2:3"),
-    key("weight*", Native, "", Ensemble(Judged(parsers::member_line)), "voting weight of a member in its group, for example weight.1=2"),
-    key("dynamicConfigFile", Native, "", Ensemble(Judged(parsers::dynamic_config_file)), "file that holds the server.N, group.N and weight.N lines"),
+    key("server.*", Native, "", Ensemble(Kept(|d, s| d.member_settings.push(s.clone()))), "a member of the ensemble, for example server.1=zk1:2888:3888;2181 (quorum, election and client port)"),
+    key("group*", Native, "", Ensemble(Kept(|d, s| d.member_settings.push(s.clone()))), "member ids in one group of a hierarchical quorum, for example group.1=1:2:3"),
+    key("weight*", Native, "", Ensemble(Kept(|d, s| d.member_settings.push(s.clone()))), "voting weight of a member in its group, for example weight.1=2"),
+    key("dynamicConfigFile", Native, "", Ensemble(Kept(|d, s| d.dynamic_config_file = Some(s.clone()))), "file that holds the server.N, group.N and weight.N lines"),
     key("initLimit", Native, "0", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.member.timeouts.init_ticks = v as u64)), "timeout in ticks for a follower or observer to connect to the leader and synchronize"),
     key("syncLimit", Native, "0", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.member.timeouts.sync_ticks = v as u64)), "timeout in ticks after which the leader drops a silent or lagging follower or observer"),
     key("connectToLearnerMasterLimit", Native, "0", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.member.timeouts.connect_ticks = v as u64)), "timeout in ticks for connecting to the leader or an observer master; 0 = initLimit"),
@@ -299,9 +301,9 @@ pub static KEYS: &[Key] = &[
     key("ssl.hostnameVerification", Property, "true", Honoured(Flag(|d, v| d.clients_tls.names = Some(v))), "false = disable ssl.clientHostnameVerification"),
     key("ssl.clientHostnameVerification", Property, "false", Honoured(Flag(|d, v| d.clients_tls.callers_names = Some(v))), "require a client's certificate to name its source address"),
     key("ssl.allowReverseDnsLookup", Property, "false", NotYet(UNREAD, "addresses are not looked up: with ssl.clientHostnameVerification=true a certificate must name the address itself"), "reverse DNS lookup of client addresses"),
-    key("ssl.crl", Property, "", Honoured(Judged(secure::revocation)), "reject revoked client certificates; requires ringkeeper.sslCrlFile; defaults to com.sun.net.ssl.checkRevocation"),
-    key("com.sun.net.ssl.checkRevocation", Bare, "false", Honoured(Judged(secure::revocation)), "default of ssl.crl and ssl.quorum.crl; true also checks the certificates of scrapers against ringkeeper.sslCrlFile"),
-    key("ssl.ocsp", Property, "false", Honoured(Judged(secure::revocation)), "check revocation with OCSP; not supported"),
+    key("ssl.crl", Property, "", Honoured(Kept(secure::revocation)), "reject revoked client certificates; requires ringkeeper.sslCrlFile; defaults to com.sun.net.ssl.checkRevocation"),
+    key("com.sun.net.ssl.checkRevocation", Bare, "false", Honoured(Kept(secure::revocation)), "default of ssl.crl and ssl.quorum.crl; true also checks the certificates of scrapers against ringkeeper.sslCrlFile"),
+    key("ssl.ocsp", Property, "false", Honoured(Kept(secure::revocation)), "check revocation with OCSP; not supported"),
     key("ssl.authProvider", Property, "x509", Refused(is_x509, "it names a custom authentication provider for certificates", "remove it; x509 is built in"), "authentication scheme for client certificates"),
     key("ssl.context.supplier.class", Property, "", Refused(str::is_empty, "it names a Java class that creates the TLS context", "configure the stores instead: ssl.keyStore.location and ssl.trustStore.location"), "custom TLS context for clients"),
     key("ssl.handshakeDetectionTimeoutMillis", Property, "5000", Pointless(UNREAD, "no thread waits for a client's first bytes"), "timeout in ms for detecting TLS"),
@@ -329,8 +331,8 @@ pub static KEYS: &[Key] = &[
     key("ssl.quorum.hostnameVerification", Property, "", Ensemble(Flag(|d, v| d.members_tls.names = Some(v))), "on outgoing connections, require the member's certificate to name its host; when unset, on as soon as the certificates of all members have passed"),
     key("ssl.quorum.clientHostnameVerification", Property, "", Ensemble(Flag(|d, v| d.members_tls.callers_names = Some(v))), "on incoming connections, require the member's certificate to name its source host; defaults to, and requires, ssl.quorum.hostnameVerification"),
     key("ssl.quorum.allowReverseDnsLookup", Property, "false", Pointless(UNREAD, "certificates are matched against the host names in the server list"), "reverse DNS lookup of member addresses"),
-    key("ssl.quorum.crl", Property, "", Ensemble(Judged(secure::revocation)), "reject revoked member certificates; requires ringkeeper.sslQuorumCrlFile; defaults to com.sun.net.ssl.checkRevocation"),
-    key("ssl.quorum.ocsp", Property, "false", Ensemble(Judged(secure::revocation)), "check revocation with OCSP; not supported"),
+    key("ssl.quorum.crl", Property, "", Ensemble(Kept(secure::revocation)), "reject revoked member certificates; requires ringkeeper.sslQuorumCrlFile; defaults to com.sun.net.ssl.checkRevocation"),
+    key("ssl.quorum.ocsp", Property, "false", Ensemble(Kept(secure::revocation)), "check revocation with OCSP; not supported"),
     key("ssl.quorum.context.supplier.class", Property, "", Refused(str::is_empty, "it names a Java class that creates the TLS context", "configure the stores instead: ssl.quorum.keyStore.location and ssl.quorum.trustStore.location"), "custom TLS context for members"),
     key("ssl.quorum.handshakeDetectionTimeoutMillis", Property, "5000", Ensemble(Number(1, I32, |d, v| d.config.quorum.secure.detection_timeout_ms = v as u32)), "timeout in ms for a connecting member's first bytes, on ports that accept TLS"),
     key("sslQuorum", Native, "false", Ensemble(NativeBool(|d, v| d.config.quorum.secure.is_on = v)), "use TLS on all connections between members"),
@@ -348,25 +350,25 @@ pub static KEYS: &[Key] = &[
     key("fips-mode", Property, "true", Honoured(Flag(|d, v| d.fips_mode = v)), "false = an unset ssl.quorum.hostnameVerification means true from the start"),
 
     // Authentication and authorisation: CF-130 to CF-153.
-    key("authProvider.*", Property, "", Honoured(Judged(parsers::auth_provider)), "enable an additional built-in authentication scheme, by the name of ZooKeeper's provider class"),
+    key("authProvider.*", Property, "", Honoured(Kept(parsers::auth_provider)), "enable an additional built-in authentication scheme, by the name of ZooKeeper's provider class"),
     key("DigestAuthenticationProvider.enabled", Property, "true", Honoured(Flag(|d, v| d.config.auth.rules.digest_enabled = v)), "enable the digest authentication scheme"),
     key("DigestAuthenticationProvider.superDigest", Property, "", Honoured(Text(|d, v| d.config.auth.rules.super_digest = (!v.is_empty()).then(|| v.to_owned()))), "digest identity of the super user, who bypasses all ACLs: super:<base64 hash>"),
     key("DigestAuthenticationProvider.digestAlg", Property, "SHA1", Honoured(Judged(parsers::digest_alg)), "hash algorithm of the digest scheme"),
     key("X509AuthenticationProvider.superUser", Property, "", Honoured(Text(|d, v| d.config.auth.rules.x509_super = (!v.is_empty()).then(|| v.to_owned()))), "certificate subject of the super user in X500Principal format, for example CN=admin"),
     key("IPAuthenticationProvider.usexforwardedfor", Property, "false", Honoured(Flag(|d, v| d.config.http.trusts_forwarded_for = v)), "the AdminServer trusts the X-Forwarded-For header for the ip scheme"),
-    key("SASLAuthenticationProvider.superPassword", Property, "", Honoured(Text(login::super_password)), "password of the SASL user super; overrides the JAAS file"),
-    key("superUser*", Property, "", Honoured(Judged(login::super_user)), "SASL user who is a super user; name more with superUser.a, superUser.b and so on"),
+    key("SASLAuthenticationProvider.superPassword", Property, "", Honoured(Text(|d, v| d.login.super_password = Some(v.to_owned()))), "password of the SASL user super; overrides the JAAS file"),
+    key("superUser*", Property, "", Honoured(Kept(login::super_user)), "SASL user who is a super user; name more with superUser.a, superUser.b and so on"),
     key("letAnySaslUserDoX", Property, "", Honoured(Text(|d, v| d.config.auth.rules.sasl_anybody = (!v.is_empty()).then(|| v.to_owned()))), "id that matches every SASL user in an ACL"),
     key("allowSaslFailedClients", Property, "false", Honoured(Flag(|d, v| d.config.auth.keeps_sasl_failed = v)), "keep a client connected, unauthenticated, after its SASL login fails"),
     key("sessionRequireClientSASLAuth", Property, "false", Honoured(Judged(parsers::requires_sasl)), "require every client to log in with SASL"),
     key("enforce.auth.enabled", Property, "false", Honoured(Judged(parsers::enforce_auth_enabled)), "require every client to authenticate with one of enforce.auth.schemes"),
-    key("enforce.auth.schemes", Property, "", Honoured(Judged(parsers::enforce_auth_schemes)), "comma-separated authentication schemes that satisfy enforce.auth.enabled"),
+    key("enforce.auth.schemes", Property, "", Honoured(Kept(|d, s| d.enforce_auth_schemes = Some(s.clone()))), "comma-separated authentication schemes that satisfy enforce.auth.enabled"),
     key("skipACL", Property, "no", Honoured(Exactly("yes", parsers::skip_acl)), "yes = disable all ACL checks"),
     key("enableEagerACLCheck", Property, "false", Pointless(Flag(|_, _| {}), "the ACL of each write is always checked by the leader"), "the member that receives a write checks its ACL first"),
     key("ensembleAuthName", Property, "", Honoured(Text(parsers::ensemble_names)), "names of this ensemble; a client that sends another name with the auth scheme ensemble is disconnected"),
-    key("sasl.serverconfig", Property, "Server", Honoured(Judged(login::section)), "JAAS section for client logins"),
+    key("sasl.serverconfig", Property, "Server", Honoured(Kept(|d, s| d.login.section = Some(s.clone()))), "JAAS section for client logins"),
     key("sasl.*", Property, "", Pointless(UNREAD, CLIENT), "SASL of Java clients"),
-    key("security.auth_to_local", Property, "DEFAULT", Honoured(Judged(login::name_rules)), "rules that map Kerberos principals to user names"),
+    key("security.auth_to_local", Property, "DEFAULT", Honoured(Kept(login::name_rules)), "rules that map Kerberos principals to user names"),
     key("requireKerberosConfig", Property, "false", Pointless(UNREAD, KERBEROS), "fail if Kerberos has no default realm"),
     key("kerberos.removeHostFromPrincipal", Property, "false", Honoured(Exactly("true", |d, v| d.config.auth.principals.drop_host = v)), "drop the host from principals: app/host@REALM becomes app@REALM"),
     key("kerberos.removeRealmFromPrincipal", Property, "false", Honoured(Exactly("true", |d, v| d.config.auth.principals.drop_realm = v)), "drop the realm from principals: app@REALM becomes app"),
@@ -375,18 +377,18 @@ pub static KEYS: &[Key] = &[
     key("kinit", Property, "/usr/bin/kinit", Pointless(UNREAD, KERBEROS), "ticket refresh command"),
     key("server.realm", Property, "", Pointless(UNREAD, KERBEROS), "Kerberos realm"),
     key("server.principal", Property, "", Pointless(UNREAD, CLIENT), "Kerberos principal"),
-    key("java.security.auth.login.config", Bare, "", Honoured(Judged(login::file)), "JAAS file; its Server section lists the users who may log in with SASL"),
+    key("java.security.auth.login.config", Bare, "", Honoured(Kept(|d, s| d.login.file = Some(s.clone()))), "JAAS file; its Server section lists the users who may log in with SASL"),
     key("java.security.krb5.conf", Bare, "", Honoured(Text(|d, v| d.config.auth.kerberos_config = (!v.is_empty()).then(|| v.into()))), "Kerberos configuration file to use instead of /etc/krb5.conf"),
-    key("java.security.krb5.realm", Bare, "", Honoured(Judged(login::realm)), "default Kerberos realm, instead of the one in krb5.conf; needs java.security.krb5.kdc"),
-    key("java.security.krb5.kdc", Bare, "", Honoured(Judged(login::kdcs)), "KDC hosts of java.security.krb5.realm, separated by colons"),
+    key("java.security.krb5.realm", Bare, "", Honoured(Kept(|d, s| d.login.realm = Some(s.clone()))), "default Kerberos realm, instead of the one in krb5.conf; needs java.security.krb5.kdc"),
+    key("java.security.krb5.kdc", Bare, "", Honoured(Kept(|d, s| d.login.kdcs = Some(s.clone()))), "KDC hosts of java.security.krb5.realm, separated by colons"),
     key("sun.security.krb5.principal", Bare, "", Honoured(Text(|d, v| d.login.principal = (!v.is_empty()).then(|| v.to_owned()))), "principal to use instead of those in the JAAS file"),
-    key("sun.security.krb5.msinterop.kstring", Bare, "true", Honoured(Judged(login::name_encoding)), "whether Kerberos principals are UTF-8. They always are here, so false only causes a warning"),
+    key("sun.security.krb5.msinterop.kstring", Bare, "true", Honoured(Kept(login::name_encoding)), "whether Kerberos principals are UTF-8. They always are here, so false only causes a warning"),
     key("sun.security.krb5.*", Bare, "", Pointless(UNREAD, KERBEROS), "details of Java's Kerberos, such as debug output and referrals"),
     key("jaasLoginRenew", Property, "", Pointless(UNREAD, KERBEROS), "renewal interval in Hadoop's templates, which Apache ignores too"),
     key("sun.security.jgss.native", Bare, "", Pointless(UNREAD, KERBEROS), "use the system's Kerberos library instead of Java's"),
 
     // Limits and throttling: CF-160 to CF-183.
-    key("jute.maxbuffer", Bare, "1048575", Honoured(Judged(parsers::jute_max_buffer)), "maximum request size in bytes, which also limits a znode's value; capped at 62914560"),
+    key("jute.maxbuffer", Bare, "1048575", Honoured(Kept(parsers::jute_max_buffer)), "maximum request size in bytes, which also limits a znode's value; capped at 62914560"),
     key("jute.maxbuffer.extrasize", Property, "", Honoured(Number(0, I32, |d, v| d.extra_size_bytes = Some(v))), "bytes by which a field or transaction may exceed jute.maxbuffer; equal to jute.maxbuffer when unset"),
     key("globalOutstandingLimit", Property, "1000", Honoured(Number(1, I32, |d, v| d.config.client.global_outstanding_limit = v as u32)), "requests in flight at which the server stops reading from connections with pending requests"),
     key("request_throttle_max_requests", Property, "0", Honoured(Number(I32_MIN, I32, |d, v| d.config.client.request_throttle.max_requests = v.max(0) as u32)), "maximum requests in progress; further requests wait; 0 = unlimited"),
@@ -415,7 +417,7 @@ pub static KEYS: &[Key] = &[
     key("netty.server.outstandingHandshake.limit", Property, "-1", Honoured(Number(-1, I32, |d, v| d.config.client.handshake_limit = (v > 0).then_some(v as usize))), "maximum pending TLS handshakes of clients; further connections are closed; -1 = limit only how long a handshake may wait"),
     key("netty.server.earlyDropSecureConnectionHandshakes", Property, "false", Honoured(Flag(|d, v| d.config.client.drops_handshakes_early = v)), "while the server is not serving, close TLS connections before the handshake, including those for four-letter words"),
     key("netty.*", Property, "", Pointless(UNREAD, NETTY), "further options of the Netty network layer"),
-    key("4lw.commands.whitelist", Property, "srvr", Honoured(Judged(parsers::four_letter_words)), "comma-separated four-letter words to enable; * = all"),
+    key("4lw.commands.whitelist", Property, "srvr", Honoured(Kept(parsers::four_letter_words)), "comma-separated four-letter words to enable; * = all"),
     key("clientTcpKeepAlive", Property, "false", Honoured(Flag(|d, v| d.config.client.tcp_keep_alive = v)), "enable TCP keepalive on client connections"),
 
     // Snapshots, log, purge: CF-190 to CF-205.
@@ -438,7 +440,7 @@ pub static KEYS: &[Key] = &[
 
     // Admin, metrics, audit: CF-210 to CF-217.
     key("admin.enableServer", Property, "", Honoured(Unless("false", |d, v| d.http.admin_enabled = Some(v))), "false = disable the AdminServer (HTTP). By default it listens on 127.0.0.1. It listens on all addresses if you set this to true, set admin.serverPort or enable HTTPS"),
-    key("admin.serverAddress", Property, "", Honoured(Judged(http::admin_address)), "address or host name that the AdminServer binds; when unset, all addresses or 127.0.0.1 (see admin.enableServer)"),
+    key("admin.serverAddress", Property, "", Honoured(Kept(|d, s| d.http.admin_address = Some(parsers::address(d, s)))), "address or host name that the AdminServer binds; when unset, all addresses or 127.0.0.1 (see admin.enableServer)"),
     key("admin.serverPort", Property, "", Honoured(Judged(http::admin_port)), "port of the AdminServer; 8080 when unset, 0 = any free port"),
     key("admin.idleTimeout", Property, "30000", Honoured(Number(1, I32, |d, v| d.config.http.idle_timeout_ms = v as u64)), "idle timeout of HTTP connections in ms"),
     key("admin.commandURL", Property, "/commands", Honoured(Judged(http::command_url)), "URL prefix of the AdminServer's commands"),
@@ -452,7 +454,7 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.adminUsesClientTls", Ours, "false", Honoured(NativeBool(|d, v| d.http.admin_uses_client_tls = v)), "true = the admin port uses HTTPS with the stores and clientAuth of ssl.*, so operators need no member certificate"),
     key("admin.httpVersion", Property, "11", Pointless(UNREAD, JETTY), "HTTP version of the AdminServer"),
     key("metricsProvider.className", Native, "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider", Honoured(Judged(http::metrics_provider)), "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider opens a port for Prometheus"),
-    key("metricsProvider.httpHost", Native, "0.0.0.0", Honoured(Judged(http::metrics_host)), "address or host name that the Prometheus ports bind"),
+    key("metricsProvider.httpHost", Native, "0.0.0.0", Honoured(Kept(|d, s| d.http.metrics_host = Some(parsers::address(d, s)))), "address or host name that the Prometheus ports bind"),
     key("metricsProvider.httpPort", Native, "", Honoured(Reading::Native(-1, 65_535, |d, v| d.http.metrics_port = u16::try_from(v).ok())), "HTTP port for Prometheus; 7000 when neither httpPort nor httpsPort is set"),
     key("metricsProvider.httpsPort", Native, "", Honoured(Reading::Native(-1, 65_535, |d, v| d.http.metrics_tls_port = u16::try_from(v).ok())), "HTTPS port for Prometheus; may equal httpPort"),
     key("metricsProvider.exportJvmInfo", Native, "true", Honoured(Flag(|d, v| d.config.http.exports_process = v)), "export the process_* metrics"),
@@ -516,7 +518,7 @@ pub static KEYS: &[Key] = &[
     key("auditlog.*", Property, "", Pointless(UNREAD, LOGGING), "logging"),
 
     // ringkeeper's own settings.
-    key("ringkeeper.ownLine", Ours, "", Ensemble(Judged(parsers::own_line)), "this member's server.N line while it is not in the server list; written by the server"),
+    key("ringkeeper.ownLine", Ours, "", Ensemble(Kept(|d, s| d.own_line = Some(s.clone()))), "this member's server.N line while it is not in the server list; written by the server"),
     key("ringkeeper.drainPerSecond", Ours, "2000", Ensemble(Number(1, U32_MAX, |d, v| d.config.quorum.member.drain_per_second = v as u64)), "clients per second that a stopping member disconnects, so that they move to other members; the default is 200 if clients use TLS; the rate is raised if needed to finish within 5 s"),
     key("ringkeeper.stopDelayMs", Ours, "0", Honoured(Reading::Native(0, U32_MAX, |d, v| d.config.client.stop_delay_ms = v)), "how long, in ms, the server keeps serving after SIGTERM, so that a load balancer can stop sending clients to it; a second signal ends the delay"),
     key("ringkeeper.electionHoldMs", Ours, "10000", Ensemble(Reading::Native(0, U32_MAX, |d, v| d.config.quorum.election_hold_ms = v as u64)), "how long, in ms, a member keeps client connections open during an election; 0 = close them at once. If so many voters refuse connections that no quorum can form, the member gives up as much as 8 s earlier: after 2 s by default"),
@@ -567,7 +569,7 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.slowRequestMs", Ours, "500", Honoured(Reading::Native(-1, I32, |d, v| d.config.client.slow_request_ms = u64::try_from(v).ok())), "a write that takes at least this many ms is logged and listed by ringkeeper slow; -1 = off"),
     key("ringkeeper.logLevel", Ours, "info", Honoured(Judged(parsers::log_level)), "log level: error, warn, info, debug or trace; --log-level and RUST_LOG take precedence"),
     key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(parsers::session_secret)), "secret that makes session passwords unguessable; must be the same on all members, and all of them must run ringkeeper. If unset, the servers generate one. The value none selects ZooKeeper's predictable passwords"),
-    key("ringkeeper.sessionSecretFile", Ours, "", Honoured(Judged(parsers::session_secret_file)), "file that contains the session secret; overrides ringkeeper.sessionSecret"),
+    key("ringkeeper.sessionSecretFile", Ours, "", Honoured(Kept(|d, s| d.login.session_secret_file = Some(s.clone()))), "file that contains the session secret; overrides ringkeeper.sessionSecret"),
 ];
 
 #[cfg(test)]

@@ -18,10 +18,10 @@ const DEFAULT_SECTION: &str = "Server";
 /// The values of the keys, before the login file is read.
 #[derive(Default)]
 pub struct LoginKeys {
-    file: Option<Setting>,
-    section: Option<Setting>,
+    pub file: Option<Setting>,
+    pub section: Option<Setting>,
     /// Overrides the password of the user `super`, if the JAAS file has that user.
-    super_password: Option<String>,
+    pub super_password: Option<String>,
     /// Settings that cannot be honoured. They stop the start only if clients log in by Kerberos.
     kerberos_refusals: Vec<ConfigError>,
     /// Where `sun.security.krb5.msinterop.kstring` is turned off.
@@ -29,8 +29,8 @@ pub struct LoginKeys {
     /// `sun.security.krb5.principal`
     pub principal: Option<String>,
     /// `java.security.krb5.realm` and `java.security.krb5.kdc`
-    realm: Option<Setting>,
-    kdcs: Option<Setting>,
+    pub realm: Option<Setting>,
+    pub kdcs: Option<Setting>,
     pub members: MemberKeys,
     /// All `-D` definitions, for `${}` in the file.
     pub properties: BTreeMap<String, String>,
@@ -96,43 +96,17 @@ impl LoginSection {
     }
 }
 
-pub(super) fn file(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.login.file = Some(setting.clone()).filter(|setting| !setting.value.is_empty());
-    Ok(())
-}
-
-pub(super) fn section(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.login.section = Some(setting.clone());
-    Ok(())
-}
-
-pub(super) fn super_password(draft: &mut Draft, password: &str) {
-    draft.login.super_password = Some(password.to_owned());
-}
-
-pub(super) fn name_rules(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+pub(super) fn name_rules(draft: &mut Draft, setting: &Setting) {
     draft.config.auth.name_rules = NameRules::parse(&setting.value);
     if let Err(why) = draft.config.auth.name_rules.clone() {
         let remedy = "rewrite that rule; `ringkeeper help kerberos` lists what is supported";
         let error = setting.wrong(format!("cannot be honoured: {why}"), remedy);
         draft.login.kerberos_refusals.push(ConfigError { kind: ConfigErrorKind::Unsupported, ..error });
     }
-    Ok(())
 }
 
-pub(super) fn name_encoding(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+pub(super) fn name_encoding(draft: &mut Draft, setting: &Setting) {
     draft.login.ascii_names = (!setting.value.eq_ignore_ascii_case("true")).then(|| setting.place.clone());
-    Ok(())
-}
-
-pub(super) fn realm(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.login.realm = Some(setting.clone());
-    Ok(())
-}
-
-pub(super) fn kdcs(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.login.kdcs = Some(setting.clone());
-    Ok(())
 }
 
 fn resolve_realm(draft: &mut Draft, keys: &LoginKeys) {
@@ -150,14 +124,13 @@ fn resolve_realm(draft: &mut Draft, keys: &LoginKeys) {
 }
 
 /// Parses `superUser` or `superUser.ANYTHING`.
-pub(super) fn super_user(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+pub(super) fn super_user(draft: &mut Draft, setting: &Setting) {
     let rest = setting.key.strip_prefix("superUser").unwrap_or_default();
     if !rest.is_empty() && !rest.starts_with('.') {
         draft.warn(&setting.place, format!("{} has no effect; write superUser.{rest}", setting.key));
     } else if !setting.value.is_empty() {
         draft.config.auth.rules.sasl_supers.push(setting.value.clone());
     }
-    Ok(())
 }
 
 /// The login file.

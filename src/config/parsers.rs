@@ -1,4 +1,4 @@
-//! Custom parsers for individual settings. The table in `keys.rs` refers to them through `Reading::Judged`.
+//! Custom parsers for individual settings. The table in `keys.rs` refers to them.
 //! Each parser stores its result in the `Draft`.
 
 use std::net::IpAddr;
@@ -27,11 +27,6 @@ pub(super) fn client_port(draft: &mut Draft, setting: &Setting) -> ConfigResult 
     Ok(())
 }
 
-pub(super) fn client_port_address(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.client_port_address = Some(address(draft, setting));
-    Ok(())
-}
-
 /// Returns the setting of a listen address unchanged, and warns if it is empty.
 pub(super) fn address(draft: &mut Draft, setting: &Setting) -> Setting {
     if setting.value.is_empty() {
@@ -42,14 +37,13 @@ pub(super) fn address(draft: &mut Draft, setting: &Setting) -> Setting {
     setting.clone()
 }
 
-pub(super) fn four_letter_words(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+pub(super) fn four_letter_words(draft: &mut Draft, setting: &Setting) {
     draft.four_letter_words = setting.value.clone();
     let is_word = |name: &&str| ["", "*"].contains(name) || Whitelist::knows(name);
     for name in setting.value.split(',').map(str::trim).filter(|name| !is_word(name)) {
         let text = format!("{}: there is no four-letter word {name}; `ringkeeper help words` lists them", setting.key);
         draft.warn(&setting.place, text);
     }
-    Ok(())
 }
 
 pub(super) fn data_dir(draft: &mut Draft, setting: &Setting) -> ConfigResult {
@@ -87,7 +81,7 @@ pub(super) fn keeper_flags(draft: &mut Draft, setting: &Setting) -> ConfigResult
     Ok(())
 }
 
-pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) {
     match value::decode_long(&setting.value).filter(|bytes| (1..=i64::from(i32::MAX)).contains(bytes)) {
         Some(bytes) if bytes > limits::FRAME_BYTES_MAX as i64 => {
             let max_bytes = limits::FRAME_BYTES_MAX;
@@ -97,45 +91,24 @@ pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) -> ConfigRes
                 setting.key, setting.value
             );
             draft.warn(&setting.place, text);
-            Ok(())
         }
-        Some(bytes) => {
-            draft.config.client.jute_max_buffer_bytes = bytes as u32;
-            Ok(())
-        }
+        Some(bytes) => draft.config.client.jute_max_buffer_bytes = bytes as u32,
         None => {
             let default = draft.config.client.jute_max_buffer_bytes;
             let text =
                 format!("{}={} is not a number of bytes; {default} {FALLBACK_SUFFIX}", setting.key, setting.value);
             draft.warn(&setting.place, text);
-            Ok(())
         }
     }
 }
 
-pub(super) fn server_cnxn_factory(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+pub(super) fn server_cnxn_factory(draft: &mut Draft, setting: &Setting) {
     const KNOWN: [&str; 2] =
         ["org.apache.zookeeper.server.NIOServerCnxnFactory", "org.apache.zookeeper.server.NettyServerCnxnFactory"];
     if !KNOWN.contains(&setting.value.as_str()) && !setting.value.is_empty() {
         let text = format!("serverCnxnFactory={} has no effect: Java classes cannot be loaded here", setting.value);
         draft.warn(&setting.place, text);
     }
-    Ok(())
-}
-
-pub(super) fn member_line(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.member_settings.push(setting.clone());
-    Ok(())
-}
-
-pub(super) fn own_line(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.own_line = Some(setting.clone());
-    Ok(())
-}
-
-pub(super) fn dynamic_config_file(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.dynamic_config_file = Some(setting.clone());
-    Ok(())
 }
 
 pub(super) fn peer_type(draft: &mut Draft, setting: &Setting) -> ConfigResult {
@@ -152,7 +125,7 @@ pub(super) fn election_alg(_: &mut Draft, setting: &Setting) -> ConfigResult {
     }
 }
 
-pub(super) fn auth_provider(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+pub(super) fn auth_provider(draft: &mut Draft, setting: &Setting) {
     match setting.value.strip_prefix("org.apache.zookeeper.server.auth.").unwrap_or_default() {
         "DigestAuthenticationProvider" | "IPAuthenticationProvider" => {}
         "X509AuthenticationProvider" => draft.config.auth.rules.x509_enabled = true,
@@ -169,7 +142,6 @@ pub(super) fn auth_provider(draft: &mut Draft, setting: &Setting) -> ConfigResul
             draft.config.refusals.push(refusal);
         }
     }
-    Ok(())
 }
 
 pub(super) fn ensemble_names(draft: &mut Draft, names: &str) {
@@ -190,11 +162,6 @@ fn passwords(secret: &str, setting: &Setting) -> Result<Passwords, ConfigError> 
         ..20 => Err(setting.wrong("is shorter than 20 characters", "make one with `openssl rand -base64 24`")),
         _ => Ok(Passwords::with_secret(secret)),
     }
-}
-
-pub(super) fn session_secret_file(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.login.session_secret_file = Some(setting.clone()).filter(|it| !it.value.is_empty());
-    Ok(())
 }
 
 pub(super) fn read_session_secret(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult {
@@ -227,11 +194,6 @@ pub(super) fn access_mode(draft: &mut Draft, setting: &Setting) -> ConfigResult 
 
 pub(super) fn enforce_auth_enabled(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.enforce_auth = is_on(setting)?.then(|| setting.clone());
-    Ok(())
-}
-
-pub(super) fn enforce_auth_schemes(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.enforce_auth_schemes = Some(setting.clone());
     Ok(())
 }
 

@@ -7,17 +7,11 @@ use ringkeeper_auth::tls::{self, ClientAuth, Kind, PeerKind, Protocol, Suite};
 use super::draft::{Draft, Setting, TlsOptions};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, ConfigErrorKind, ConfigResult, NoticeLevel, Place};
-use super::parsers;
 use super::quorum::DefaultVerification;
 
 pub(super) fn port(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let port = parse_port(&setting.key, &setting.value, &setting.place)?;
     draft.secure_client_port = Some((port, setting.place.clone()));
-    Ok(())
-}
-
-pub(super) fn port_address(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    draft.secure_client_port_address = Some(parsers::address(draft, setting));
     Ok(())
 }
 
@@ -127,7 +121,7 @@ pub(super) fn client_auth(draft: &mut Draft, setting: &Setting) -> ConfigResult 
 const REVOCATION_FLAG: &str = "com.sun.net.ssl.checkRevocation";
 
 /// `crl`, `ocsp` and [`REVOCATION_FLAG`].
-pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+pub(super) fn revocation(draft: &mut Draft, setting: &Setting) {
     let is_quorum = setting.key.starts_with(PeerKind::Members.prefix());
     let options = if is_quorum { &mut draft.members_tls } else { &mut draft.clients_tls };
     match &*setting.key {
@@ -135,7 +129,6 @@ pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> ConfigResult {
         key if key.ends_with("crl") => options.crl = Some(setting.clone()),
         _ => options.ocsp = Some(setting.clone()),
     }
-    Ok(())
 }
 
 /// Resolves host name verification, and checks the TLS settings that are in use.
