@@ -27,10 +27,14 @@ pub trait Outside {
         bytes.truncate(limit);
         Ok(bytes)
     }
-    /// The address of a host name.
-    fn resolve(&self, host: &str) -> Option<IpAddr>;
-    /// An environment variable.
-    fn variable(&self, name: &str) -> Option<String>;
+    /// The address of a host name. By default only a literal address has one.
+    fn resolve(&self, host: &str) -> Option<IpAddr> {
+        host.parse().ok()
+    }
+    /// An environment variable. By default none is set.
+    fn variable(&self, _name: &str) -> Option<String> {
+        None
+    }
     /// Why a host name has no address, as the rest of a sentence that starts with the name.
     fn why_unresolved(&self, _host: &str) -> &'static str {
         "cannot be resolved"
@@ -43,12 +47,6 @@ pub struct Nowhere;
 impl Outside for Nowhere {
     fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
         Err(io::ErrorKind::NotFound.into())
-    }
-    fn resolve(&self, host: &str) -> Option<IpAddr> {
-        host.parse().ok()
-    }
-    fn variable(&self, _: &str) -> Option<String> {
-        None
     }
 }
 

@@ -80,7 +80,6 @@ fn group_limit(version: Version, folder: &Path, outside: &dyn Outside) -> Option
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::net::IpAddr;
 
     use super::*;
     use crate::{Config, Request, assemble};
@@ -95,12 +94,6 @@ mod tests {
         fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
             let found = self.0.iter().find(|(name, _)| Path::new(name) == path);
             found.map(|(_, text)| text.as_bytes().to_vec()).ok_or(io::ErrorKind::NotFound.into())
-        }
-        fn resolve(&self, host: &str) -> Option<IpAddr> {
-            host.parse().ok()
-        }
-        fn variable(&self, _: &str) -> Option<String> {
-            None
         }
     }
 

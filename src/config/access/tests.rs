@@ -1,7 +1,6 @@
 //! Access files as operators write them, and the rules, errors and warnings that they give.
 
 use std::io;
-use std::net::IpAddr;
 use std::path::Path;
 
 use ringkeeper_state::tree::auth::DigestAlg;
@@ -27,12 +26,6 @@ impl Outside for Files<'_> {
             Some("a.toml") => Ok(self.1.replace("HASH", HASH).into()),
             _ => Err(io::ErrorKind::NotFound.into()),
         }
-    }
-    fn resolve(&self, host: &str) -> Option<IpAddr> {
-        host.parse().ok()
-    }
-    fn variable(&self, _: &str) -> Option<String> {
-        None
     }
 }
 

@@ -1,7 +1,6 @@
 //! Tests the interpreter for java.env by comparing its variables with those of a real bash.
 
 use std::io;
-use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
 
@@ -14,9 +13,6 @@ struct Script<'a>(&'a str);
 impl Outside for Script<'_> {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         if path == Path::new("/s") { Ok(self.0.into()) } else { Err(io::ErrorKind::NotFound.into()) }
-    }
-    fn resolve(&self, _: &str) -> Option<IpAddr> {
-        None
     }
     fn variable(&self, name: &str) -> Option<String> {
         (name == "E").then(|| "from env".to_owned())

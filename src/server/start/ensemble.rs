@@ -131,7 +131,6 @@ fn view(ensemble: &EnsembleConfig) -> View {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::net::IpAddr;
     use std::path::Path;
 
     use ringkeeper_config::{Outside, Request, assemble};
@@ -150,12 +149,6 @@ mod tests {
                 Some("myid") => Ok(b"2\n".to_vec()),
                 _ => Err(io::ErrorKind::NotFound.into()),
             }
-        }
-        fn resolve(&self, host: &str) -> Option<IpAddr> {
-            host.parse().ok()
-        }
-        fn variable(&self, _: &str) -> Option<String> {
-            None
         }
     }
 

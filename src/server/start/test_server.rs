@@ -1,6 +1,6 @@
 //! A standalone server inside the caller's process, for the caller's tests.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -63,12 +63,6 @@ impl Outside for OnlyAccessFile {
     }
     fn read_start(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         Machine.read_start(path, limit)
-    }
-    fn resolve(&self, host: &str) -> Option<IpAddr> {
-        Nowhere.resolve(host)
-    }
-    fn variable(&self, _: &str) -> Option<String> {
-        None
     }
 }
 
