@@ -52,7 +52,6 @@ mod peers;
 mod skip;
 mod start;
 
-pub use clients::accept::Refusal;
 pub use disk::epochs::{read as read_epochs, write as write_epoch};
 pub use disk::files::{DataDirs, Lock, LockError};
 pub use disk::identity::{IdentityError, Label};

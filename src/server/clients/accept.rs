@@ -33,29 +33,6 @@ use crate::executor::engine::{Interest, Poller, Timer};
 use crate::executor::mailbox::Route;
 use crate::peers::Rebound;
 
-/// The limits for connections: of the whole server, and of one address.
-pub(crate) trait Admission: Send + Sync {
-    /// Counts a connection from `peer`, unless a limit forbids it. For each `Ok`, `release` must be called once.
-    fn admit(&self, peer: IpAddr) -> Result<(), Refusal>;
-    fn release(&self, peer: IpAddr);
-}
-
-/// The limit that was reached, as text for the log.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refusal(pub String);
-
-/// No limits for connections.
-#[cfg(test)]
-pub(crate) struct NoLimits;
-
-#[cfg(test)]
-impl Admission for NoLimits {
-    fn admit(&self, _peer: IpAddr) -> Result<(), Refusal> {
-        Ok(())
-    }
-    fn release(&self, _peer: IpAddr) {}
-}
-
 /// Enforces `maxCnxns` and `maxClientCnxns`. Shared with the shards, which release a slot when a connection closes.
 pub(crate) struct ConnectionLimits(Mutex<shard::Admission>);
 
@@ -67,19 +44,16 @@ impl ConnectionLimits {
     pub(crate) fn apply_reload(&self, config: &Config) {
         self.0.lock().expect("no holder panics").retune(config.client.max_client_cnxns, config.client.max_cnxns);
     }
-}
 
-impl Admission for ConnectionLimits {
-    fn admit(&self, peer: IpAddr) -> Result<(), Refusal> {
-        let why = match self.0.lock().expect("no holder panics").admit(peer) {
-            Ok(()) => return Ok(()),
-            Err(shard::Refusal::TooMany) => "maxCnxns connections are open",
-            Err(shard::Refusal::TooManyFromAddress) => "maxClientCnxns connections from this address are open",
-        };
-        Err(Refusal(why.to_owned()))
+    /// Counts a connection from `peer`, or names the limit that forbids it. Each `Ok` needs one call of `release`.
+    fn admit(&self, peer: IpAddr) -> Result<(), &'static str> {
+        self.0.lock().expect("no holder panics").admit(peer).map_err(|refusal| match refusal {
+            shard::Refusal::TooMany => "maxCnxns connections are open",
+            shard::Refusal::TooManyFromAddress => "maxClientCnxns connections from this address are open",
+        })
     }
 
-    fn release(&self, peer: IpAddr) {
+    pub(super) fn release(&self, peer: IpAddr) {
         self.0.lock().expect("no holder panics").release(peer);
     }
 }
@@ -162,7 +136,7 @@ pub(crate) struct Acceptor {
     rebound: Rebound,
     routes: Vec<ShardRoute>,
     loads: Vec<Arc<Load>>,
-    admission: Arc<dyn Admission>,
+    admission: Arc<ConnectionLimits>,
     /// The shard that gets the next connection if several have the fewest.
     next_shard: usize,
     /// Wakes the acceptor after `RETRY_MS`, to check the limits again.
@@ -226,7 +200,7 @@ impl Acceptor {
         (listeners, rebound): (Vec<ClientListener>, Rebound),
         routes: Vec<ShardRoute>,
         loads: Vec<Arc<Load>>,
-        admission: Arc<dyn Admission>,
+        admission: Arc<ConnectionLimits>,
         descriptors: u64,
     ) -> io::Result<Acceptor> {
         assert_eq!(routes.len(), loads.len());
@@ -414,7 +388,7 @@ impl Acceptor {
     /// Gives a connection that was accepted at `since` to a shard, refuses it, or lets it wait in `over_limit`.
     fn admit(&mut self, arrival: Arrival, since: Instant, machine: &mut Shard, now: Now, local: &mut Vec<Arrival>) {
         let peer = arrival.peer;
-        if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
+        if let Err(reason) = self.admission.admit(peer.ip()) {
             // `free` already excludes the `over_limit` connections. So they get at most half of the descriptors that
             // are left, and other addresses can still connect.
             let (free, reserved) = self.free_and_reserved_descriptors();
@@ -423,7 +397,7 @@ impl Acceptor {
             {
                 return self.over_limit.push((arrival, since));
             }
-            machine.on_refused(peer.ip(), &reason, now);
+            machine.on_refused(peer.ip(), reason, now);
             sockets::reset_on_close(&arrival.stream);
             return self.warn_throttled(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
         }

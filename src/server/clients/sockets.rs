@@ -40,7 +40,7 @@ use sending::SendQueues;
 use socket2::SockRef;
 use tls::{StreamState, TlsState};
 
-use super::accept::{Admission, Arrival, Load, NO_DESCRIPTORS, TlsMode};
+use super::accept::{Arrival, ConnectionLimits, Load, NO_DESCRIPTORS, TlsMode};
 use crate::clients::keyring::Keyring;
 use crate::executor::engine::{Engine, Outgoing, Ready, Received, Sent, send_from};
 
@@ -66,7 +66,7 @@ pub(crate) struct ClientSockets {
     lingering: BTreeMap<u64, Closing>,
     /// The output of all lingering connections, in bytes.
     lingering_bytes: usize,
-    connection_limits: Arc<dyn Admission>,
+    connection_limits: Arc<ConnectionLimits>,
     /// Half-closed sockets that no longer count towards the connection limits.
     exempt_from_limits: BTreeSet<RawFd>,
     /// This shard's figures for the acceptor, which distributes new connections.
@@ -180,7 +180,7 @@ const _: () = assert!(size_of::<Option<Conn>>() <= 64);
 
 impl ClientSockets {
     pub(crate) fn new(
-        connection_limits: Arc<dyn Admission>,
+        connection_limits: Arc<ConnectionLimits>,
         load: Arc<Load>,
         keyring: Option<Arc<Keyring>>,
     ) -> io::Result<ClientSockets> {

@@ -23,7 +23,7 @@ use super::directories::DataError;
 use super::heap::Trimmer;
 use super::host::{Board, Host};
 use super::signals::{StopSignals, Woken};
-use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, Load, TlsMode};
+use crate::clients::accept::{Acceptor, Arrival, ClientListener, ConnectionLimits, Load, TlsMode};
 use crate::clients::keyring::Keyring;
 use crate::clients::sockets::{ClientSockets, HandshakeRules};
 use crate::disk::audit_log::AuditLog;
@@ -70,7 +70,7 @@ pub(super) struct Setup {
     pub keepalive: bool,
     /// Descriptors that clients must leave to the control thread.
     pub http_descriptors: usize,
-    pub admission: Arc<dyn Admission>,
+    pub admission: Arc<ConnectionLimits>,
     pub data_dir: PathBuf,
     pub data_log_dir: PathBuf,
     pub force_sync: bool,

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
-use ringkeeper_config::EnginePreference;
+use ringkeeper_config::{Config, EnginePreference};
 use ringkeeper_machines::shard::{Effects, Settings, Shard};
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, ToShard};
 use ringkeeper_state::tree::{Tree, TreeRules};
@@ -15,7 +15,7 @@ use ringkeeper_wire::codec::reply::framed;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::*;
-use crate::clients::accept::{Arrival, NoLimits, TlsMode};
+use crate::clients::accept::{Arrival, ConnectionLimits, TlsMode};
 use crate::executor::engine::Engine;
 
 /// The bytes of a reply without a record.
@@ -45,8 +45,9 @@ impl Rig {
     fn with_sessions(count: usize) -> Rig {
         let now = Now::default();
         let settings = Settings::defaults(ShardId(0), 1, 2000);
+        let connection_limits = Arc::new(ConnectionLimits::new(&Config::default_for_dev()));
         let mut rig = Rig {
-            sockets: ClientSockets::new(Arc::new(NoLimits), Arc::default(), None).unwrap(),
+            sockets: ClientSockets::new(connection_limits, Arc::default(), None).unwrap(),
             engine: Engine::open(EnginePreference::Epoll).unwrap().0,
             shard: Shard::new(settings, Tree::new(TreeRules::default()), Zxid::ZERO, now.mono),
             now,
