@@ -66,19 +66,11 @@ fn cpu_number(text: &str) -> Result<usize, String> {
 
 impl fmt::Display for CpuSet {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut rest = self.0.as_slice();
-        let mut separator = "";
-        while let Some(&first) = rest.first() {
-            let length = rest.iter().enumerate().take_while(|(index, cpu)| **cpu == first + index).count();
-            if length == 1 {
-                write!(out, "{separator}{first}")?;
-            } else {
-                write!(out, "{separator}{first}-{}", first + length - 1)?;
-            }
-            separator = ",";
-            rest = &rest[length..];
-        }
-        Ok(())
+        let runs = self.0.chunk_by(|cpu, next| *cpu + 1 == *next).map(|run| match run {
+            [first, .., last] => format!("{first}-{last}"),
+            _ => run[0].to_string(),
+        });
+        out.write_str(&Vec::from_iter(runs).join(","))
     }
 }
 

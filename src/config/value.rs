@@ -32,13 +32,7 @@ pub(crate) fn decode_long(text: &str) -> Option<i64> {
 
 /// A native boolean: `true` or `false` in any case, nothing else (CF-04).
 pub(crate) fn strict_bool(text: &str) -> Option<bool> {
-    if text.eq_ignore_ascii_case("true") {
-        Some(true)
-    } else if text.eq_ignore_ascii_case("false") {
-        Some(false)
-    } else {
-        None
-    }
+    text.to_ascii_lowercase().parse().ok()
 }
 
 /// Parses a duration such as `90ms` or `-1` into milliseconds. A number without a suffix is multiplied by

@@ -24,7 +24,7 @@ use ringkeeper_machines::shard;
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_sys::socket::has_ended;
-use ringkeeper_wire::base::{Instant, Now, limits};
+use ringkeeper_wire::base::{Instant, Now, Throttle, limits};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
@@ -157,8 +157,7 @@ pub(crate) struct Acceptor {
     half_closed_done_at: Instant,
     /// The hosts that recently got reserved descriptors, newest first.
     recent_reserve_users: VecDeque<(IpAddr, Instant)>,
-    last_warning: Option<Instant>,
-    suppressed_warnings: u64,
+    warning_throttle: Throttle,
 }
 
 /// How many connections are accepted in one turn. A new connection costs about 50 us until it has a session, most of it
@@ -222,8 +221,7 @@ impl Acceptor {
             refuses_at_once_until: Instant::default(),
             half_closed_done_at: Instant::default(),
             recent_reserve_users: VecDeque::new(),
-            last_warning: None,
-            suppressed_warnings: 0,
+            warning_throttle: Throttle::new(1, WARNING_INTERVAL_MS),
         })
     }
 
@@ -439,11 +437,8 @@ impl Acceptor {
     }
 
     fn warn_throttled(&mut self, now: Now, code: &str, what: impl FnOnce() -> String) {
-        if self.last_warning.is_some_and(|last| now.mono.millis_since(last) < WARNING_INTERVAL_MS) {
-            self.suppressed_warnings += 1;
-            return;
+        if let Some(left_out) = self.warning_throttle.allow(now.mono) {
+            tracing::warn!(code, left_out, "{}", what());
         }
-        self.last_warning = Some(now.mono);
-        tracing::warn!(code, left_out = std::mem::take(&mut self.suppressed_warnings), "{}", what());
     }
 }

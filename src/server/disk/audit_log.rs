@@ -275,26 +275,19 @@ impl AuditFile {
 
     fn rotate(&mut self) -> io::Result<()> {
         // Create the new file first. If that fails on a full disk, no file has been renamed yet.
-        let next = self.path_with_suffix("next");
+        let next = self.path.with_added_extension("next");
         let file = open(&next)?;
         for number in (1..self.old_files).rev() {
-            let older = self.path_with_suffix(&(number + 1).to_string());
-            match fs::rename(self.path_with_suffix(&number.to_string()), older) {
+            let older = self.path.with_added_extension((number + 1).to_string());
+            match fs::rename(self.path.with_added_extension(number.to_string()), older) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
-        fs::rename(&self.path, self.path_with_suffix("1"))?;
+        fs::rename(&self.path, self.path.with_added_extension("1"))?;
         fs::rename(next, &self.path)?;
         self.file = file;
         Ok(())
-    }
-
-    fn path_with_suffix(&self, suffix: &str) -> PathBuf {
-        let mut name = self.path.clone().into_os_string();
-        name.push(".");
-        name.push(suffix);
-        name.into()
     }
 }
 
