@@ -59,8 +59,9 @@ impl ConnectionLimits {
 }
 
 /// The protocol of clients at a port.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum TlsMode {
+    #[default]
     Plain,
     Tls,
     /// Plain or TLS: the first byte tells which (parity TL-06).

@@ -1,13 +1,13 @@
 //! Runs a server: locks the data directories, binds the ports, loads the data, starts the executors, and stops them in
 //! order when a signal arrives.
 
+use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use std::{fmt, io};
 
 use ringkeeper_config::{CpuSet, EnginePreference};
 use ringkeeper_http::{CallSender, ListWords, Machines};
@@ -136,31 +136,44 @@ pub(super) struct Booted {
 }
 
 /// Why a server did not start, or did not go on.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    Listen {
-        address: SocketAddr,
-        error: io::Error,
-    },
+    #[error("cannot listen on {address}: {}", why_not_listening(.error))]
+    Listen { address: SocketAddr, error: io::Error },
     /// A port for the other members cannot be bound.
+    #[error(
+        "cannot listen on {}:{} for other members: {}; this server's own server.N line must name an address of this \
+         machine and ports that are free (or set quorumListenOnAllIPs=true)",
+        .0.listen.host.as_deref().unwrap_or("*"), .0.listen.number, .0.error
+    )]
     PeerListen(Unbound),
     /// An HTTP port that the operator has asked for cannot be bound.
+    #[error("{0}")]
     Http(String),
+    #[error("{0}")]
     Lock(LockError),
     /// A key or a certificate cannot be loaded; the text names the file and the setting.
+    #[error("{0}")]
     Tls(String),
     /// Clients could not log in; the text names what is missing.
+    #[error("{0}")]
     Login(String),
+    #[error("{}", .0.message)]
     Boot(DataError),
     /// An executor could not start.
+    #[error("{0}")]
     Start(String),
     /// The server stopped itself: its disk failed.
+    #[error("the server stopped: {0}")]
     Halted(String),
     /// The server stopped itself: its files vanished.
+    #[error("the server stopped: {0}")]
     DataLost(String),
     /// The orderly stop hung; whatever was acknowledged is on disk.
+    #[error("the orderly stop took longer than {} s and was aborted", STOP_TIMEOUT_MS / 1000)]
     StopTimedOut,
     /// A second signal during the orderly stop; whatever was acknowledged is on disk.
+    #[error("a second signal aborted the orderly stop; whatever was acknowledged is on disk")]
     StopInterrupted,
 }
 
@@ -204,44 +217,15 @@ impl ServeError {
     }
 }
 
-impl fmt::Display for ServeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ServeError::Listen { address, error } => {
-                let what = match error.kind() {
-                    io::ErrorKind::AddrInUse => "another program listens there (clientPort, clientPortAddress)",
-                    io::ErrorKind::AddrNotAvailable => "this machine does not have that address (clientPortAddress)",
-                    io::ErrorKind::PermissionDenied => "ports below 1024 need CAP_NET_BIND_SERVICE",
-                    _ => return write!(f, "cannot listen on {address}: {error}"),
-                };
-                write!(f, "cannot listen on {address}: {what}")
-            }
-            ServeError::PeerListen(unbound) => {
-                let Unbound { listen, error } = unbound;
-                let host = listen.host.as_deref().unwrap_or("*");
-                write!(
-                    f,
-                    "cannot listen on {host}:{} for other members: {error}; this server's own server.N line must name \
-                     an address of this machine and ports that are free (or set quorumListenOnAllIPs=true)",
-                    listen.number
-                )
-            }
-            ServeError::Lock(error) => error.fmt(f),
-            ServeError::Tls(what) | ServeError::Login(what) | ServeError::Start(what) => f.write_str(what),
-            ServeError::Http(what) => f.write_str(what),
-            ServeError::Boot(error) => f.write_str(&error.message),
-            ServeError::Halted(why) | ServeError::DataLost(why) => write!(f, "the server stopped: {why}"),
-            ServeError::StopTimedOut => {
-                write!(f, "the orderly stop took longer than {} s and was aborted", STOP_TIMEOUT_MS / 1000)
-            }
-            ServeError::StopInterrupted => {
-                f.write_str("a second signal aborted the orderly stop; whatever was acknowledged is on disk")
-            }
-        }
-    }
+fn why_not_listening(error: &io::Error) -> String {
+    let why = match error.kind() {
+        io::ErrorKind::AddrInUse => "another program listens there (clientPort, clientPortAddress)",
+        io::ErrorKind::AddrNotAvailable => "this machine does not have that address (clientPortAddress)",
+        io::ErrorKind::PermissionDenied => "ports below 1024 need CAP_NET_BIND_SERVICE",
+        _ => return error.to_string(),
+    };
+    why.to_owned()
 }
-
-impl std::error::Error for ServeError {}
 
 /// An orderly stop that takes longer is hung (a disk that does not answer).
 const STOP_TIMEOUT_MS: u64 = 15_000;

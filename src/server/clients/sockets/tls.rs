@@ -18,6 +18,7 @@ use crate::clients::accept::TlsMode;
 use crate::executor::engine::{Outgoing, Sent};
 
 /// The TLS state of one client connection.
+#[derive(Default)]
 pub(super) struct TlsState {
     tls_mode: TlsMode,
     /// `None` until the client has sent its first bytes.
@@ -61,24 +62,7 @@ const REPORTED_CHANGE_BYTES_MIN: usize = 4096;
 
 impl TlsState {
     pub(super) fn of(tls_mode: TlsMode) -> Option<Box<TlsState>> {
-        (tls_mode != TlsMode::Plain).then(|| {
-            Box::new(TlsState {
-                tls_mode,
-                session: None,
-                handshake_input: Vec::new(),
-                is_waiting: false,
-                has_answered_hello: false,
-                permit: None,
-                records: Vec::new(),
-                sent: 0,
-                encrypted_output_bytes: 0,
-                frames: FrameEnds::default(),
-                has_encryption_failed: false,
-                has_ended: false,
-                rustls_buffered_bytes: 0,
-                reported_memory_bytes: 0,
-            })
-        })
+        (tls_mode != TlsMode::Plain).then(|| Box::new(TlsState { tls_mode, ..TlsState::default() }))
     }
 
     /// The next bytes to send: records left from the last send, or new ones with all of `plain`.
