@@ -15,11 +15,6 @@ pub struct Principals {
 }
 
 impl Principals {
-    /// Like [`Principals::name_by`] with only the rule `DEFAULT`, which maps the principals of the default realm.
-    pub fn name(&self, principal: &str, authzid: &str) -> Option<String> {
-        self.name_by(&NameRules::default(), principal, authzid)
-    }
-
     /// The user name that ACLs see for an authenticated `principal`, such as `app/host@REALM`. `authzid` is the SASL
     /// authorization id: the name under which the client asks to act.
     ///
@@ -81,17 +76,18 @@ mod tests {
 
     #[test]
     fn principals_of_the_default_realm_may_lose_their_host_and_realm() {
+        let rules = NameRules::default();
         let names = |drop_host, drop_realm| {
             let principals = Principals { default_realm: "R".to_owned(), drop_host, drop_realm };
-            ["a@R", "a/h@R", "a/h@S"].map(|principal| principals.name(principal, principal).unwrap())
+            ["a@R", "a/h@R", "a/h@S"].map(|principal| principals.name_by(&rules, principal, principal).unwrap())
         };
         assert_eq!(names(false, false), ["a@R", "a/h@R", "a/h@S"]);
         assert_eq!(names(true, false), ["a@R", "a@R", "a/h@S"]);
         assert_eq!(names(false, true), ["a", "a/h", "a/h@S"]);
         assert_eq!(names(true, true), ["a", "a", "a/h@S"]);
         let principals = Principals { default_realm: "R".to_owned(), ..Principals::default() };
-        assert_eq!(principals.name("a@R", "root@R").as_deref(), Some("a@R"));
-        assert_eq!(principals.name("a@S", "root@R"), None);
-        assert_eq!(principals.name("a@b@c", "a@b@c"), None);
+        assert_eq!(principals.name_by(&rules, "a@R", "root@R").as_deref(), Some("a@R"));
+        assert_eq!(principals.name_by(&rules, "a@S", "root@R"), None);
+        assert_eq!(principals.name_by(&rules, "a@b@c", "a@b@c"), None);
     }
 }

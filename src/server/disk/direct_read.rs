@@ -9,6 +9,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::thread::{self, JoinHandle};
 
+use ringkeeper_machines::replica::BootMedia;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::journal::packed::{self, Stored};
 use ringkeeper_sys::cached_file::CachedFile;

@@ -155,20 +155,11 @@ impl DataDirs {
         self.snapshots.join(format!("{SNAPSHOT_PREFIX}{:016x}", zxid.0))
     }
 
-    /// The temporary name of an unfinished file.
-    pub fn temporary(path: &Path) -> PathBuf {
-        durable::temporary(path)
-    }
-
     /// Snapshots on disk, newest first.
     pub fn snapshots(&self) -> io::Result<Vec<Zxid>> {
         let mut found = numbered(&self.snapshots, SNAPSHOT_PREFIX)?;
         found.reverse();
         Ok(found.into_iter().map(|number| Zxid(number as i64)).collect())
-    }
-
-    pub fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
-        Ok(Box::new(File::open(self.snapshot_path(zxid))?))
     }
 
     /// Segments on disk, oldest first.
@@ -182,30 +173,12 @@ impl DataDirs {
         Ok(found)
     }
 
-    /// Replaces the content of `bytes` by the whole segment. A packed segment is unpacked.
-    pub fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        self.read_segment_at(segment, 0, usize::MAX, bytes)?;
-        self.read_ahead(SegmentId(segment.0 + 1));
-        Ok(())
-    }
-
     /// Asks the kernel to read this segment, if it exists, while the one before it is processed.
     fn read_ahead(&self, segment: SegmentId) {
         if let Ok(file) = File::open(self.segment_path(segment)) {
             // If this fails, the segment is only read later.
             let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::WillNeed);
         }
-    }
-
-    /// Replaces the content of `bytes` by at most `length` bytes of the segment, from `offset` on.
-    pub(crate) fn read_segment_at(
-        &self,
-        segment: SegmentId,
-        offset: u64,
-        length: usize,
-        bytes: &mut Vec<u8>,
-    ) -> io::Result<()> {
-        packed::read(segment, &CachedFile(File::open(self.segment_path(segment))?), offset, length, bytes)
     }
 }
 
@@ -225,16 +198,19 @@ impl BootMedia for DataDirs {
         self.snapshots()
     }
     fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
-        self.read_snapshot(zxid)
+        Ok(Box::new(File::open(self.snapshot_path(zxid))?))
     }
     fn segments(&self) -> io::Result<Vec<SegmentId>> {
         self.segments()
     }
+    /// A packed segment is unpacked.
     fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        self.read_segment(segment, bytes)
+        self.read_segment_at(segment, 0, usize::MAX, bytes)?;
+        self.read_ahead(SegmentId(segment.0 + 1));
+        Ok(())
     }
     fn read_segment_at(&self, segment: SegmentId, offset: u64, length: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
-        self.read_segment_at(segment, offset, length, bytes)
+        packed::read(segment, &CachedFile(File::open(self.segment_path(segment))?), offset, length, bytes)
     }
     fn epochs(&self) -> io::Result<Epochs> {
         epochs::read(self.snapshot_folder())
@@ -360,7 +336,7 @@ mod tests {
             fs::write(dirs.snapshot_path(Zxid(number)), b"s").unwrap();
             fs::write(dirs.segment_path(SegmentId(number as u64)), b"j").unwrap();
         }
-        let unfinished = DataDirs::temporary(&dirs.snapshot_path(Zxid(9)));
+        let unfinished = durable::temporary(&dirs.snapshot_path(Zxid(9)));
         fs::write(&unfinished, b"half").unwrap();
         fs::write(root.join("data/ringkeeper/snapshot.5"), b"not ours").unwrap();
         drop(_held);

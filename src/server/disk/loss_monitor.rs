@@ -5,7 +5,7 @@
 //! start: `ringkeeper.lost` in the data directory. If that directory is gone too, the flag file goes into the nearest
 //! ancestor, so that the directory can be moved back.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
@@ -208,9 +208,4 @@ pub(crate) fn loss_flags(dirs: &DataDirs) -> Vec<PathBuf> {
     loss_flags.sort();
     loss_flags.dedup();
     loss_flags
-}
-
-pub(crate) fn remove_loss_flag(flag: &Path) {
-    // If it stays, the next start warns again.
-    let _ = fs::remove_file(flag);
 }

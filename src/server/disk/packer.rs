@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_lite::FutureExt;
+use ringkeeper_machines::replica::BootMedia;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::journal::packed::{FRONT_BYTES, Packed, Stored};
 use ringkeeper_state::journal::packing::Packing;
@@ -353,6 +354,7 @@ mod tests {
     use std::sync::mpsc;
 
     use ringkeeper_state::journal::written::Written;
+    use ringkeeper_sys::durable::temporary;
     use ringkeeper_wire::base::Zxid;
 
     use super::super::bulk::with_and_without_io_uring;
@@ -398,7 +400,7 @@ mod tests {
         }
 
         fn has_temporary(&self) -> bool {
-            DataDirs::temporary(&self.path()).symlink_metadata().is_ok()
+            temporary(&self.path()).symlink_metadata().is_ok()
         }
 
         fn is_untouched(&self) -> bool {
@@ -467,7 +469,7 @@ mod tests {
             let deleter = std::thread::spawn(move || {
                 let _names_lock = lock_segment_names();
                 locked.send(()).unwrap();
-                while !DataDirs::temporary(&path).exists() {
+                while !temporary(&path).exists() {
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 fs::remove_file(&path).unwrap();

@@ -167,7 +167,8 @@ impl DirectoryState {
             };
             tracing::warn!(code = "RK2013", mark = %flag.display(), "data disappeared during an earlier run; {what}");
             if self.has_data {
-                loss_monitor::remove_loss_flag(flag);
+                // If it stays, the next start warns again.
+                let _ = std::fs::remove_file(flag);
             }
         }
     }

@@ -433,10 +433,7 @@ fn wait_for_end(
             on_serving();
         }
     }
-    match stop.halt_reason() {
-        Some(halt) => Err(halt.into()),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Waits until the last executor has ended, [`STOP_TIMEOUT_MS`] has passed, or a second signal arrives.
