@@ -47,24 +47,12 @@ pub fn scrape_executors(loads: &[ExecutorLoad], limits: &CpuLimits) -> String {
 
 fn executors(loads: &[ExecutorLoad], limits: &CpuLimits) -> Page {
     let mut page = Page::default();
-    page.family("ringkeeper_cpus", "gauge", "CPUs in the server's affinity mask at its start").sample(
-        "",
-        &[],
-        limits.cpus,
-    );
+    page.single("ringkeeper_cpus", "gauge", "CPUs in the server's affinity mask at its start", limits.cpus);
     let help = "CPU quota of the server's control group, in CPUs; 0 without a quota";
-    page.family("ringkeeper_cpu_quota", "gauge", help).sample("", &[], limits.quota.unwrap_or(0.0));
+    page.single("ringkeeper_cpu_quota", "gauge", help, limits.quota.unwrap_or(0.0));
     let help = "time for which the kernel has stopped the server's control group, because its CPU quota was used up";
-    page.family("ringkeeper_cpu_throttled_seconds_total", "counter", help).sample(
-        "",
-        &[],
-        limits.throttled.as_secs_f64(),
-    );
-    page.family("ringkeeper_pinned", "gauge", "1 if the threads are pinned to CPUs").sample(
-        "",
-        &[],
-        u8::from(limits.is_pinned),
-    );
+    page.single("ringkeeper_cpu_throttled_seconds_total", "counter", help, limits.throttled.as_secs_f64());
+    page.single("ringkeeper_pinned", "gauge", "1 if the threads are pinned to CPUs", u8::from(limits.is_pinned));
     let help = "time that an executor thread worked, excluding sleep and busy polling; its rate is the utilization";
     page.family("ringkeeper_executor_busy_seconds_total", "counter", help);
     loads.iter().for_each(|it| page.sample("", &[("executor", &it.name)], it.total.busy.as_secs_f64()));
@@ -175,12 +163,8 @@ impl Exporter {
         }
         if let Some(process) = process {
             let host = &report.replica.host;
-            page.family("process_cpu_seconds_total", "counter", "CPU time of all threads").sample(
-                "",
-                &[],
-                process.cpu_seconds,
-            );
-            let mut gauge = |name, help, value: &dyn Display| page.family(name, "gauge", help).sample("", &[], value);
+            page.single("process_cpu_seconds_total", "counter", "CPU time of all threads", process.cpu_seconds);
+            let mut gauge = |name, help, value: &dyn Display| page.single(name, "gauge", help, value);
             gauge("process_resident_memory_bytes", "resident memory (RSS)", &process.resident_bytes);
             gauge("process_virtual_memory_bytes", "virtual memory size", &process.virtual_bytes);
             gauge("process_start_time_seconds", "the process's start, as Unix time", &process.start_seconds);
@@ -295,6 +279,11 @@ impl Page {
         self.families.push(Metric { name, kind, help });
         (self.name_suffix, self.has_header) = ("", false);
         self
+    }
+
+    /// A family with one sample and no labels.
+    fn single(&mut self, name: &'static str, kind: &'static str, help: &'static str, value: impl Display) {
+        self.family(name, kind, help).sample("", &[], value);
     }
 
     fn counter(&mut self, name: &'static str, ends_with_total: bool, help: &'static str) -> &mut Page {
