@@ -216,8 +216,7 @@ fn an_event_waits_for_an_overdue_ping() {
 
 #[test]
 fn no_event_waits_for_a_library_that_pings_after_two_thirds() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.pass_ms(6_666);
     rig.shard.on_tick(rig.now, &mut rig.out);
     rig.send(conn, &exists(1, "/a", true));

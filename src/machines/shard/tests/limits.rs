@@ -10,8 +10,7 @@ use crate::shard::ConnectionThrottle;
 
 #[test]
 fn a_client_that_does_not_read_its_replies_gets_no_more() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/big", &vec![b'x'; 400_000]));
     let reads: Vec<u8> = (1..=10).flat_map(|xid| get_data(xid, "/big", false)).collect();
     rig.send(conn, &reads);
@@ -32,8 +31,7 @@ fn a_client_that_does_not_read_its_replies_gets_no_more() {
 
 #[test]
 fn an_idle_connection_gives_its_buffers_back_and_loses_no_request() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/big", &[b'x'; 50_000]));
     rig.send(conn, &[get_data(1, "/big", false), delete_request(2, "/a"), exists(3, "/big", false)].concat());
     rig.shard.output(conn).clear();
@@ -48,8 +46,7 @@ fn an_idle_connection_gives_its_buffers_back_and_loses_no_request() {
 
 #[test]
 fn events_nobody_reads_end_the_connection() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.send(
         conn,
         &request(1, OpCode::AddWatch, |w| {
@@ -238,8 +235,7 @@ fn a_blocked_queue_waits_for_its_client_but_never_sees_a_later_write() {
 
 #[test]
 fn a_set_acl_counts_with_the_value_that_it_copies() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/a", &vec![0; 1 << 20]));
     let set_acl = request(1, OpCode::SetAcl, |w| {
         w.string("/a");

@@ -96,8 +96,7 @@ fn requests_pipelined_behind_the_handshake_wait_for_it() {
 
 #[test]
 fn a_read_is_answered_byte_for_byte() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/a", b"xy"));
     rig.send(conn, &get_data(7, "/a", false));
     let time = 1_700_000_000_000i64.to_be_bytes();
@@ -123,8 +122,7 @@ fn a_read_is_answered_byte_for_byte() {
 
 #[test]
 fn reads_fail_as_zookeeper_says() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     let secret = [Acl { perms: Perms::READ, id: Id::new("digest", "user:smGaoVKd/cQkjm7b88GyorAUz20=") }];
     rig.commit(&create_with("/s", b"", &secret, false));
     let cases = [
@@ -161,8 +159,7 @@ fn reads_fail_as_zookeeper_says() {
 
 #[test]
 fn small_reads_have_their_bodies() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     let session = rig.shard.clients.conns.get(conn).unwrap().session;
     for path in ["/a", "/ab"] {
         let entry = rig.entry(session, &create_with(path, b"", &ringkeeper_wire::base::open_acl(), true), None);
@@ -226,8 +223,7 @@ fn hashes_in_an_acl_are_for_admins() {
 
 #[test]
 fn a_multi_read_answers_each_part() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/a", b"1"));
     rig.send(
         conn,

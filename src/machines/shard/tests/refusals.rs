@@ -34,8 +34,7 @@ fn refuse_on_the_replica(rig: &mut Rig, conn: ConnId) {
 
 #[test]
 fn a_refused_multi_has_a_result_for_each_operation() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.send(conn, &three_deletes());
     refuse_on_the_replica(&mut rig, conn);
     assert_eq!(errors(&mut rig, conn), (-5, vec![-5, -2, -2]));
@@ -52,8 +51,7 @@ fn a_refused_multi_has_a_result_for_each_operation() {
 
 #[test]
 fn clickhouse_gets_no_results_after_an_error_in_the_header() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.send(conn, &get_data(1, "/keeper/feature_flags", false));
     rig.output(conn);
     rig.send(conn, &three_deletes());
@@ -63,8 +61,7 @@ fn clickhouse_gets_no_results_after_an_error_in_the_header() {
 
 #[test]
 fn a_client_that_has_only_browsed_keepers_flags_gets_results() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.send(conn, &[get_data(1, "/", false), get_data(2, "/keeper/feature_flags", false)].concat());
     rig.output(conn);
     rig.send(conn, &three_deletes());

@@ -34,6 +34,13 @@ impl Rig {
         Rig::with(|_| {})
     }
 
+    /// A new rig, and a connection with a session.
+    pub(crate) fn connected() -> (Rig, ConnId) {
+        let mut rig = Rig::new();
+        let conn = rig.connect();
+        (rig, conn)
+    }
+
     pub(crate) fn with(change: impl FnOnce(&mut Settings)) -> Rig {
         let master = Tree::new(TreeRules { extended_types: true, ..TreeRules::default() });
         let mut settings = Settings::defaults(SHARD, 1, 2000);

@@ -20,8 +20,7 @@ fn add_watch(xid: i32, path: &str, mode: i32) -> Vec<u8> {
 
 #[test]
 fn an_event_is_byte_for_byte_zookeepers() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.send(conn, &exists(1, "/a", true));
     rig.output(conn);
     rig.commit(&create("/a", b""));
@@ -119,8 +118,7 @@ fn a_reconnecting_client_catches_up_before_its_reply() {
 
 #[test]
 fn watches_can_be_looked_for_and_removed() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     let ask = |rig: &mut Rig, op: OpCode, path: &str, kind: i32| {
         rig.send(
             conn,
@@ -146,8 +144,7 @@ fn watches_can_be_looked_for_and_removed() {
 
 #[test]
 fn watches_end_with_their_connection() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.send(conn, &[add_watch(1, "/", 1), exists(2, "/a", true)].concat());
     rig.output(conn);
     rig.shard.on_hangup(conn, &mut rig.out);

@@ -8,8 +8,7 @@ use super::rig::*;
 
 #[test]
 fn a_write_is_submitted_with_its_record_alone() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.send(conn, &delete_request(5, "/a"));
     let mail = rig.mail();
     let [ToReplica::Submit(submit)] = &mail[..] else { panic!("{mail:?}") };
@@ -20,8 +19,7 @@ fn a_write_is_submitted_with_its_record_alone() {
 
 #[test]
 fn requests_are_answered_in_the_order_they_came() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/a", b"0"));
     let queue = [
         get_data(1, "/a", false),
@@ -68,8 +66,7 @@ fn requests_are_answered_in_the_order_they_came() {
 
 #[test]
 fn an_event_comes_before_the_reply_to_the_write_that_caused_it() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/a", b"0"));
     rig.send(conn, &get_data(1, "/a", true));
     rig.output(conn);
@@ -84,8 +81,7 @@ fn an_event_comes_before_the_reply_to_the_write_that_caused_it() {
 
 #[test]
 fn create_replies_have_their_shapes() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     let body = |w: &mut ringkeeper_wire::codec::Writer<'_>| {
         w.string("/a");
         w.buffer(None);
@@ -106,8 +102,7 @@ fn create_replies_have_their_shapes() {
 
 #[test]
 fn closing_a_session_is_answered_and_then_the_connection_ends() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.send(conn, &[request(1, OpCode::CloseSession, |_| {}), ping()].concat());
     rig.answer(conn, ok(1));
     assert_eq!(heads(&rig.output(conn)), [(1, 0)], "nothing after the last answer");
@@ -119,8 +114,7 @@ fn closing_a_session_is_answered_and_then_the_connection_ends() {
 
 #[test]
 fn answers_for_closed_connections_are_dropped() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     rig.send(conn, &delete_request(1, "/a"));
     rig.shard.on_hangup(conn, &mut rig.out);
     assert!(matches!(rig.mail()[..], [ToReplica::Submit(_), ToReplica::Gone { .. }]));
@@ -137,8 +131,7 @@ fn answers_for_closed_connections_are_dropped() {
 
 #[test]
 fn every_request_but_authentication_is_a_sign_of_life() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected();
     let session = rig.shard.clients.conns.get(conn).unwrap().session;
     rig.send(conn, &auth("ip", ""));
     rig.tick();
