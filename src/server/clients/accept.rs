@@ -24,7 +24,7 @@ use ringkeeper_machines::shard;
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_sys::socket::has_ended;
-use ringkeeper_wire::base::{Instant, Now, limits};
+use ringkeeper_wire::base::{Instant, Now, Throttle, limits};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
@@ -32,29 +32,6 @@ use super::sockets;
 use crate::executor::engine::{Interest, Poller, Timer};
 use crate::executor::mailbox::Route;
 use crate::peers::Rebound;
-
-/// The limits for connections: of the whole server, and of one address.
-pub(crate) trait Admission: Send + Sync {
-    /// Counts a connection from `peer`, unless a limit forbids it. For each `Ok`, `release` must be called once.
-    fn admit(&self, peer: IpAddr) -> Result<(), Refusal>;
-    fn release(&self, peer: IpAddr);
-}
-
-/// The limit that was reached, as text for the log.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refusal(pub String);
-
-/// No limits for connections.
-#[cfg(test)]
-pub(crate) struct NoLimits;
-
-#[cfg(test)]
-impl Admission for NoLimits {
-    fn admit(&self, _peer: IpAddr) -> Result<(), Refusal> {
-        Ok(())
-    }
-    fn release(&self, _peer: IpAddr) {}
-}
 
 /// Enforces `maxCnxns` and `maxClientCnxns`. Shared with the shards, which release a slot when a connection closes.
 pub(crate) struct ConnectionLimits(Mutex<shard::Admission>);
@@ -67,26 +44,24 @@ impl ConnectionLimits {
     pub(crate) fn apply_reload(&self, config: &Config) {
         self.0.lock().expect("no holder panics").retune(config.client.max_client_cnxns, config.client.max_cnxns);
     }
-}
 
-impl Admission for ConnectionLimits {
-    fn admit(&self, peer: IpAddr) -> Result<(), Refusal> {
-        let why = match self.0.lock().expect("no holder panics").admit(peer) {
-            Ok(()) => return Ok(()),
-            Err(shard::Refusal::TooMany) => "maxCnxns connections are open",
-            Err(shard::Refusal::TooManyFromAddress) => "maxClientCnxns connections from this address are open",
-        };
-        Err(Refusal(why.to_owned()))
+    /// Counts a connection from `peer`, or names the limit that forbids it. Each `Ok` needs one call of `release`.
+    fn admit(&self, peer: IpAddr) -> Result<(), &'static str> {
+        self.0.lock().expect("no holder panics").admit(peer).map_err(|refusal| match refusal {
+            shard::Refusal::TooMany => "maxCnxns connections are open",
+            shard::Refusal::TooManyFromAddress => "maxClientCnxns connections from this address are open",
+        })
     }
 
-    fn release(&self, peer: IpAddr) {
+    pub(super) fn release(&self, peer: IpAddr) {
         self.0.lock().expect("no holder panics").release(peer);
     }
 }
 
 /// The protocol of clients at a port.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum TlsMode {
+    #[default]
     Plain,
     Tls,
     /// Plain or TLS: the first byte tells which (parity TL-06).
@@ -162,7 +137,7 @@ pub(crate) struct Acceptor {
     rebound: Rebound,
     routes: Vec<ShardRoute>,
     loads: Vec<Arc<Load>>,
-    admission: Arc<dyn Admission>,
+    admission: Arc<ConnectionLimits>,
     /// The shard that gets the next connection if several have the fewest.
     next_shard: usize,
     /// Wakes the acceptor after `RETRY_MS`, to check the limits again.
@@ -183,8 +158,7 @@ pub(crate) struct Acceptor {
     half_closed_done_at: Instant,
     /// The hosts that recently got reserved descriptors, newest first.
     recent_reserve_users: VecDeque<(IpAddr, Instant)>,
-    last_warning: Option<Instant>,
-    suppressed_warnings: u64,
+    warning_throttle: Throttle,
 }
 
 /// How many connections are accepted in one turn. A new connection costs about 50 us until it has a session, most of it
@@ -226,7 +200,7 @@ impl Acceptor {
         (listeners, rebound): (Vec<ClientListener>, Rebound),
         routes: Vec<ShardRoute>,
         loads: Vec<Arc<Load>>,
-        admission: Arc<dyn Admission>,
+        admission: Arc<ConnectionLimits>,
         descriptors: u64,
     ) -> io::Result<Acceptor> {
         assert_eq!(routes.len(), loads.len());
@@ -248,8 +222,7 @@ impl Acceptor {
             refuses_at_once_until: Instant::default(),
             half_closed_done_at: Instant::default(),
             recent_reserve_users: VecDeque::new(),
-            last_warning: None,
-            suppressed_warnings: 0,
+            warning_throttle: Throttle::new(1, WARNING_INTERVAL_MS),
         })
     }
 
@@ -414,7 +387,7 @@ impl Acceptor {
     /// Gives a connection that was accepted at `since` to a shard, refuses it, or lets it wait in `over_limit`.
     fn admit(&mut self, arrival: Arrival, since: Instant, machine: &mut Shard, now: Now, local: &mut Vec<Arrival>) {
         let peer = arrival.peer;
-        if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
+        if let Err(reason) = self.admission.admit(peer.ip()) {
             // `free` already excludes the `over_limit` connections. So they get at most half of the descriptors that
             // are left, and other addresses can still connect.
             let (free, reserved) = self.free_and_reserved_descriptors();
@@ -423,7 +396,7 @@ impl Acceptor {
             {
                 return self.over_limit.push((arrival, since));
             }
-            machine.on_refused(peer.ip(), &reason, now);
+            machine.on_refused(peer.ip(), reason, now);
             sockets::reset_on_close(&arrival.stream);
             return self.warn_throttled(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
         }
@@ -465,11 +438,8 @@ impl Acceptor {
     }
 
     fn warn_throttled(&mut self, now: Now, code: &str, what: impl FnOnce() -> String) {
-        if self.last_warning.is_some_and(|last| now.mono.millis_since(last) < WARNING_INTERVAL_MS) {
-            self.suppressed_warnings += 1;
-            return;
+        if let Some(left_out) = self.warning_throttle.allow(now.mono) {
+            tracing::warn!(code, left_out, "{}", what());
         }
-        self.last_warning = Some(now.mono);
-        tracing::warn!(code, left_out = std::mem::take(&mut self.suppressed_warnings), "{}", what());
     }
 }
