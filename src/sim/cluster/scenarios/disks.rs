@@ -300,7 +300,7 @@ fn a_session_expires_while_snapshots_fail_at_the_reserve() {
 fn the_snapshot_that_used_the_reserve_of_a_standalone_server_is_damaged() {
     let plan = Plan { votes: vec![true], ..few_files() };
     for is_damaged in [false, true] {
-        let scripted_steps = |s: &mut Script| {
+        must_pass(&plan, |s| {
             s.connect_to(0)?;
             (0..3).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
             let newest = s.snapshot(0)?;
@@ -316,8 +316,7 @@ fn the_snapshot_that_used_the_reserve_of_a_standalone_server_is_damaged() {
             assert_eq!(!s.clients[CLIENT].pending.is_empty(), is_damaged, "writes wait only after the damage");
             s.plan.disk_files = s.plan.disk_files.map(|files| files + 10);
             s.within_ms_or_violate(5_000, 39, |s| s.write(b"answered after the waiting writes"))
-        };
-        seeds().for_each(|seed| assert_no_violation(run_script(seed, &plan, &scripted_steps)));
+        });
     }
 }
 
@@ -560,15 +559,14 @@ fn the_segment_between_a_snapshot_and_a_new_epoch_is_lost() {
 /// start from such a disk.
 #[test]
 fn the_first_release_has_purged_the_segment_that_ends_with_the_snapshot_and_its_epoch() {
-    let scripted_steps = |s: &mut Script| {
+    must_pass(&fault_free_plan(), |s| {
         let follower = lose_the_end_of_an_epoch(s, None, set(b"first of its epoch"))?;
         s.members[follower].epochs.progress_files = [None; 2];
         s.boot(follower)?;
         s.await_all_serving()?;
         s.restart(follower)?;
         s.must_converge()
-    };
-    seeds().for_each(|seed| assert_no_violation(run_script(seed, &fault_free_plan(), &scripted_steps)));
+    });
 }
 
 /// The branch that postpones a snapshot until the epoch has a transaction. The start of an epoch has no journal record,

@@ -199,7 +199,7 @@ fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
 fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
     let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
     for fault in [LastingFault::DiskHangs, LastingFault::DiskIsFull] {
-        let steps = |s: &mut Script| {
+        must_pass(&plan, |s| {
             s.make_leader(0)?;
             s.slow_down_disk_ms(4, 1_900);
             // Member 4 is elected and gives up, then member 3. Member 4 must not be back for the third election.
@@ -208,8 +208,7 @@ fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
             s.inject_lasting_fault(3, fault);
             s.block_one_way(3, 4); // Otherwise the disk of member 4 is busy accepting the epoch of member 3.
             s.must_commit_without(&[(4, LastingFault::DiskIsSlow), (3, fault)])
-        };
-        seeds().for_each(|seed| assert_no_violation(run_script(seed, &plan, &steps)));
+        });
     }
 }
 
@@ -446,7 +445,7 @@ fn a_new_leader_stops_after_sending_a_snapshot() {
 fn an_observer_loses_the_new_leader_during_its_synchronization() {
     let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
     for is_synchronized in [false, true] {
-        let scripted_steps = |s: &mut Script| {
+        must_pass(&plan, |s| {
             let [old_leader, _, _, observer] = s.roles();
             s.set_link_speed(observer, 160, None);
             s.connect_to(observer)?;
@@ -469,8 +468,7 @@ fn an_observer_loses_the_new_leader_during_its_synchronization() {
             s.connect_to(observer)?;
             assert_eq!(s.clients[CLIENT].session, session);
             s.write(b"after the reconnection")
-        };
-        seeds().for_each(|seed| assert_no_violation(run_script(seed, &plan, &scripted_steps)));
+        });
     }
 }
 

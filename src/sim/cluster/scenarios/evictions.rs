@@ -152,17 +152,15 @@ fn clients_ask_for_locks_while_a_restore_waits() {
 /// same member leads again.
 #[test]
 fn a_holder_returns_after_a_failed_restore() {
-    for seed in seeds() {
-        assert_no_violation(run_script(seed, &fault_free_plan(), &|s| {
-            let [leader, successor] = s.roles();
-            let session = take_lock(s, successor)?;
-            begin_restore(s, leader)?;
-            s.until("the holder is disconnected", |s| s.clients[CLIENT].state != ClientState::Up)?;
-            s.make_leader(successor)?;
-            s.make_leader(leader)?;
-            s.connect_with_timeout(leader, TIMEOUT_MS)?;
-            assert_eq!((s.clients[CLIENT].session, s.summary.restores), (session, 0));
-            Ok(())
-        }));
-    }
+    must_pass(&fault_free_plan(), |s| {
+        let [leader, successor] = s.roles();
+        let session = take_lock(s, successor)?;
+        begin_restore(s, leader)?;
+        s.until("the holder is disconnected", |s| s.clients[CLIENT].state != ClientState::Up)?;
+        s.make_leader(successor)?;
+        s.make_leader(leader)?;
+        s.connect_with_timeout(leader, TIMEOUT_MS)?;
+        assert_eq!((s.clients[CLIENT].session, s.summary.restores), (session, 0));
+        Ok(())
+    });
 }

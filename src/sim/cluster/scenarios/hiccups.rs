@@ -436,7 +436,7 @@ fn an_elected_server_opens_its_port_late() {
 /// check may fail.
 #[test]
 fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
-    let scripted_steps = |s: &mut Script| {
+    must_pass(&fault_free_plan(), |s| {
         let [leader, follower, other] = s.roles();
         s.send_handshake(0, leader, 40_000)?;
         s.connect_to(follower)?;
@@ -460,8 +460,7 @@ fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
         s.wait_ms(300)?;
         s.heal();
         s.await_all_serving()
-    };
-    seeds().for_each(|seed| assert_no_violation(run_script(seed, &fault_free_plan(), &scripted_steps)));
+    });
 }
 
 /// Writes queue at a paused leader, which is replaced meanwhile. On waking, it must not propose them itself, and its

@@ -229,7 +229,7 @@ fn a_full_disk_is_cleared_just_after_spared_snapshots_have_made_room() {
 #[test]
 fn a_snapshot_arrives_just_after_a_full_disk_is_cleared() {
     let plan = Plan { snapshots_only: true, filled_disks: true, ..fault_free_plan() };
-    let scripted_steps = |s: &mut Script| {
+    must_pass(&plan, |s| {
         let [leader, follower] = s.roles();
         s.connect_to(leader)?;
         s.snapshot(follower)?;
@@ -242,8 +242,7 @@ fn a_snapshot_arrives_just_after_a_full_disk_is_cleared() {
         s.clear_disks();
         s.await_all_serving()?;
         s.check_history_queries()
-    };
-    seeds().for_each(|seed| assert_no_violation(run_script(seed, &plan, &scripted_steps)));
+    });
 }
 
 /// A restore replaces an unreadable znode by an older, readable one. The history must not reveal the unreadable znode.

@@ -86,6 +86,14 @@ fn assert_no_violation(violation: Option<Violation>) {
     }
 }
 
+/// Runs a script that has no marked branch. It must pass for each seed.
+#[track_caller]
+fn must_pass(plan: &Plan, scripted_steps: impl Fn(&mut Script) -> Step) {
+    for seed in seeds() {
+        assert_no_violation(run_script(seed, plan, &scripted_steps));
+    }
+}
+
 /// Runs `scripted_steps` for each seed. The script must pass with the branch `mark` on. In the second test tier
 /// (`tests/README.md`), it must also violate `violated_without_mark` with the branch off.
 #[track_caller]

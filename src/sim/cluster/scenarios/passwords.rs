@@ -99,16 +99,14 @@ fn a_rollback_is_announced() {
 
 #[test]
 fn the_first_session_is_unguessable_and_outlives_every_file() {
-    for seed in seeds() {
-        assert_no_violation(run_script(seed, &plan(), &|s| {
-            s.connect_to(0)?;
-            for member in 0..3 {
-                reinstall(s, member, false)?;
-                s.make_leader(member)?;
-                visit_all(s)?;
-                assert!(!is_guessable(s));
-            }
-            Ok(())
-        }));
-    }
+    must_pass(&plan(), |s| {
+        s.connect_to(0)?;
+        for member in 0..3 {
+            reinstall(s, member, false)?;
+            s.make_leader(member)?;
+            visit_all(s)?;
+            assert!(!is_guessable(s));
+        }
+        Ok(())
+    });
 }

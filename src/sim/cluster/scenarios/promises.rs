@@ -180,14 +180,12 @@ fn a_holder_dies_after_a_voter_was_added() {
 /// A client raises its timeout to 11 s and disconnects. Repeated handovers must not keep its session beyond 13 s.
 #[test]
 fn a_holder_raises_its_timeout_and_dies_at_the_leader() {
-    for seed in seeds() {
-        assert_no_violation(run_script(seed, &fault_free_plan(), &|s| {
-            connect_when_stable(s, 0)?;
-            s.connect_with_timeout(s.roles::<1>()[0], 11_000)?;
-            s.disconnect_client(CLIENT);
-            s.must_expire_across_elections(13_000_000, |s, leader| s.hand_over(leader, None).map(drop))
-        }));
-    }
+    must_pass(&fault_free_plan(), |s| {
+        connect_when_stable(s, 0)?;
+        s.connect_with_timeout(s.roles::<1>()[0], 11_000)?;
+        s.disconnect_client(CLIENT);
+        s.must_expire_across_elections(13_000_000, |s, leader| s.hand_over(leader, None).map(drop))
+    });
 }
 
 /// A client raises its timeout from 10 s to 40 s, and the leader then hangs. The next leader must honour the longer

@@ -3,7 +3,7 @@
 use ringkeeper_wire::base::{Zxid, open_acl};
 
 use super::script::{Script, Step, create, set};
-use super::{Plan, assert_no_violation, fault_free_plan, run_script, scenario, seeds};
+use super::{Plan, fault_free_plan, must_pass, scenario};
 use crate::cluster::rollbacks::LostWrites;
 use crate::failure::violation;
 use crate::protocol::Op;
@@ -297,19 +297,17 @@ fn a_member_that_rejoins_a_leader_without_a_quorum_sets_its_files_aside() {
 
 #[test]
 fn a_member_that_was_down_during_a_restore_rejoins_by_itself() {
-    for seed in seeds() {
-        assert_no_violation(run_script(seed, &fault_free_plan(), &|s: &mut Script| {
-            let [leader, absent] = s.roles();
-            create_some(s, leader, "kept", 2)?;
-            let backup = s.take_backup(leader).expect("everything is committed");
-            create_some(s, leader, "discarded", 5)?;
-            s.stop(absent);
-            s.send_backup(leader, backup)?;
-            s.until("the backup is restored", |s| s.summary.restores == 1)?;
-            s.boot(absent)?;
-            s.await_all_serving()
-        }));
-    }
+    must_pass(&fault_free_plan(), |s| {
+        let [leader, absent] = s.roles();
+        create_some(s, leader, "kept", 2)?;
+        let backup = s.take_backup(leader).expect("everything is committed");
+        create_some(s, leader, "discarded", 5)?;
+        s.stop(absent);
+        s.send_backup(leader, backup)?;
+        s.until("the backup is restored", |s| s.summary.restores == 1)?;
+        s.boot(absent)?;
+        s.await_all_serving()
+    });
 }
 
 /// Commits every kind of transaction that changes no znode. The client's session must have no ephemerals.

@@ -102,7 +102,7 @@ fn a_sync_is_answered_after_the_write_before_it() {
 /// All three requests must be answered on the same connection (invariant 39).
 #[test]
 fn syncs_are_repeated_with_the_write_that_they_waited_for() {
-    let scripted_steps = |s: &mut Script| {
+    must_pass(&fault_free_plan(), |s| {
         let [leader, follower, other] = connect_far(s, 1)?;
         s.block_one_way(leader, other);
         [leader, follower].into_iter().for_each(|member| s.stall_disk_ms(member, 100));
@@ -111,8 +111,7 @@ fn syncs_are_repeated_with_the_write_that_they_waited_for() {
         s.wait_ms(50)?;
         s.stop(leader);
         s.request(Op::GetData { path: "/".into(), watch: false })
-    };
-    seeds().for_each(|seed| assert_no_violation(run_script(seed, &fault_free_plan(), &scripted_steps)));
+    });
 }
 
 /// Ten syncs on the leader must take at most 46 ms each on average.
@@ -168,7 +167,7 @@ fn a_follower_returns_with_a_commit_that_its_leader_does_not_know_of() {
 /// Members that lack the commit must refuse a client that has seen it (invariant 7).
 #[test]
 fn a_client_brings_an_early_commit_to_members_that_lack_it() {
-    let scripted_steps = |s: &mut Script| {
+    must_pass(&fault_free_plan(), |s| {
         let [leader, follower, other] = connect_far(s, 1)?;
         s.stop(other);
         s.send_request(set(b"early"));
@@ -190,8 +189,7 @@ fn a_client_brings_an_early_commit_to_members_that_lack_it() {
         s.wait_ms(300)?;
         s.connect_to(other)?;
         s.request(Op::GetData { path: "/".into(), watch: false })
-    };
-    seeds().for_each(|seed| assert_no_violation(run_script(seed, &fault_free_plan(), &scripted_steps)));
+    });
 }
 
 /// A client moves its session to a partitioned leader. The handshake must stay unanswered, because the majority could
