@@ -2,7 +2,7 @@
 
 use ringkeeper_wire::base::{Acl, Id, Perms, open_acl};
 
-use super::script::{CLIENT, create, set};
+use super::script::{CLIENT, create, read, set};
 use super::*;
 use crate::access_model::{RuleMode, RuleSet};
 use crate::protocol::Op;
@@ -11,10 +11,6 @@ use crate::protocol::Op;
 fn rules(perms: i32) -> RuleSet {
     let entries = |perms| vec![Acl { perms, id: Id::new("world", "anyone") }];
     RuleSet { mode: RuleMode::Enforce, subtrees: [("/", entries(perms)), ("/own", entries(Perms::ALL))].into() }
-}
-
-fn read() -> Op {
-    Op::GetData { path: "/".into(), watch: false }
 }
 
 /// A client pipelines allowed and forbidden writes, in an ensemble and on a standalone server. Only the allowed writes

@@ -4,7 +4,7 @@ use ringkeeper_state::journal::starts_after;
 use ringkeeper_state::room::Level;
 use ringkeeper_wire::base::{Epoch, Zxid};
 
-use super::script::{CLIENT, FOREVER_MS, set};
+use super::script::{CLIENT, FOREVER_MS, reconfig, set};
 use super::*;
 use crate::cluster::file_faults::Target;
 use crate::disk::BitFlip;
@@ -368,12 +368,7 @@ fn a_disk_is_lost_while_a_list_of_two_is_on_its_way() {
         s.connect_to(leader)?;
         s.wait_ms(200)?;
         s.liveness.requested_voters_mask = 1 << leader | 1 << staying;
-        s.send_request(Op::Reconfig {
-            joining: String::new(),
-            leaving: (leaving + 1).to_string(),
-            members: None,
-            version: -1,
-        });
+        s.send_request(reconfig(String::new(), &(leaving + 1).to_string()));
         let is_lost = s.can_lose_disk(staying);
         s.isolate(staying);
         s.wait_ms(20)?;

@@ -2,12 +2,12 @@
 
 use ringkeeper_wire::base::{Epoch, Zxid};
 
-use super::script::{CLIENT, FOREVER_MS, reconfig, set};
+use super::script::{CLIENT, FOREVER_MS, add_voter, reconfig, set};
 use super::*;
 use crate::client::ClientState;
 use crate::cluster::lasting_faults::LastingFault;
 use crate::cluster::member::Stop;
-use crate::cluster::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
+use crate::cluster::peers::{MOVED_QUORUM_PORT, QUORUM_PORT};
 use crate::failure::violation;
 
 /// A one-way partition: the member can send, but receives nothing.
@@ -134,8 +134,7 @@ fn a_disk_hangs_while_an_observer_is_promoted() {
             s.wait_ms(100)?;
             s.stall_disk_ms(hung, FOREVER_MS);
             // Three of the four must log the list, and an observer acknowledges nothing.
-            let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
-            s.send_request(reconfig(joining, ""));
+            s.send_request(add_voter(observer, QUORUM_PORT));
             s.must_survive(hung, LastingFault::DiskHangs)
         });
     }
@@ -154,8 +153,7 @@ fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
         s.restart(master)?; // The observer moves to the other master, and will try this one next.
         s.wait_ms(2_000)?;
         s.connect_to(leader)?;
-        let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
-        s.send_request(reconfig(joining, ""));
+        s.send_request(add_voter(observer, QUORUM_PORT));
         let (epoch, fault) = (s.epoch(), LastingFault::Cut(true, false));
         s.inject_lasting_fault(master, fault);
         // The attempt to dial the cut master costs about a second, which the usual limit of a failover may still allow.
@@ -226,8 +224,7 @@ fn a_joiner_is_elected_before_it_has_moved_to_its_new_port() {
         // Only members 1 and 3 log the new list of servers. They are not a quorum of the four.
         s.stall_disk_ms(0, FOREVER_MS);
         s.block_one_way(0, 2);
-        let line = format!("server.4={}:{MOVED_QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(3));
-        s.send_request(reconfig(line, ""));
+        s.send_request(add_voter(3, MOVED_QUORUM_PORT));
         s.wait_ms(20)?;
         s.block_one_way(0, 1);
         s.send_request(set(b"only the joiner has this"));

@@ -1,8 +1,6 @@
 //! Scripted simulations in which the operator ends a holder's session, with `end-session` or with a restore.
 
-use ringkeeper_wire::base::OPEN_ACL;
-
-use super::script::CLIENT;
+use super::script::{CLIENT, create_ephemeral};
 use super::*;
 use crate::client::ClientState;
 use crate::failure::violation;
@@ -19,11 +17,6 @@ enum Fault {
 }
 
 const FAULTS: [Fault; 3] = [Fault::HolderIsCutOff, Fault::MemberIsPartitioned, Fault::MemberIsPaused];
-
-fn create_ephemeral(path: &str) -> Op {
-    let acl = Some(OPEN_ACL.to_vec());
-    Op::Create { code: 1, path: path.into(), data: None, acl, flags: 1, ttl: 0 }
-}
 
 /// Returns the holder's session.
 fn take_lock(s: &mut Script, attached: usize) -> Step<i64> {

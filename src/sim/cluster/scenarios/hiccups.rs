@@ -1,9 +1,7 @@
 //! Scripted simulations of short pauses and partitions, slow disks, and members that keep restarting.
 //! Most of them check that a short fault closes no client connection (invariant 62).
 
-use ringkeeper_wire::base::open_acl;
-
-use super::script::{CLIENT, set};
+use super::script::{CLIENT, create_ephemeral, read, set, watch};
 use super::*;
 use crate::cluster::hiccups::Hiccup;
 use crate::failure::violation;
@@ -74,7 +72,7 @@ fn a_deposed_leader_drops_proposals_that_no_client_has_seen() {
             let [leader, follower] = s.roles();
             s.connect_with_timeout(leader, 10_000)?;
             s.send_handshake(0, follower, 10_000)?;
-            s.request(Op::GetData { path: "/".into(), watch: true })?;
+            s.request(watch())?;
             s.wait_ms(500)?;
             s.isolate(leader);
             s.send_requests(CLIENT, vec![set(b"first"), Op::Sync { path: "/".into() }, set(b"second")]);
@@ -195,7 +193,7 @@ fn a_member_pauses_while_a_watch_event_waits_in_its_queue() {
             s.send_handshake(0, leader, 40_000)?;
             s.connect_with_timeout(follower, 10_000)?;
             s.wait_ms(200)?;
-            s.request(Op::GetData { path: "/".into(), watch: true })?;
+            s.request(watch())?;
             s.send_requests(0, vec![set(b"fires the watch")]);
             s.wait_ms(20)?;
             s.pause_ms(follower, 3_500);
@@ -217,14 +215,7 @@ fn a_deposed_leader_drops_the_upgrade_of_a_local_session() {
         s.write(b"as a local session")?;
         s.wait_ms(500)?;
         s.isolate(leader);
-        s.send_request(Op::Create {
-            code: 1,
-            path: "/lock".into(),
-            data: None,
-            acl: Some(open_acl().to_vec()),
-            flags: 1,
-            ttl: 0,
-        });
+        s.send_request(create_ephemeral("/lock"));
         s.wait_ms(2_000)?;
         s.heal();
         s.within_ms_or_violate(1_000, 62, |s| s.write(b"as a global one"))
@@ -455,7 +446,7 @@ fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
         s.until("the write is committed", |s| s.ground_truth.committed() > committed)?;
         s.block_one_way(follower, leader);
         s.wait_ms(10)?;
-        s.request(Op::GetData { path: "/".into(), watch: false })?;
+        s.request(read())?;
         s.start_handshake(leader, 40_000)?;
         s.wait_ms(300)?;
         s.heal();

@@ -7,7 +7,7 @@
 use ringkeeper_history::Bounds;
 use ringkeeper_wire::base::{Acl, Id, Perms, open_acl};
 
-use super::script::create;
+use super::script::{create, create_ephemeral, reconfig};
 use super::*;
 use crate::disk::BitFlip;
 use crate::protocol::Op;
@@ -56,11 +56,10 @@ fn a_backup_comes_from_a_member_that_knows_a_later_list_of_servers() {
     scenario(&plan, "a backup has a later list", Invariant(54), |s| {
         let [leader, follower] = s.roles();
         s.connect_to(leader)?;
-        let acl = Some(ringkeeper_wire::base::open_acl().to_vec());
-        s.request(Op::Create { code: 1, path: "/ephemeral".into(), data: None, acl, flags: 1, ttl: 0 })?;
+        s.request(create_ephemeral("/ephemeral"))?;
         s.wait_ms(100)?;
         s.stop(follower);
-        s.request(Op::Reconfig { joining: String::new(), leaving: "4".into(), members: None, version: -1 })?;
+        s.request(reconfig(String::new(), "4"))?;
         // Close the leader's quorum port. The follower then learns the new list from an election message, but cannot
         // synchronize. Its second start puts that list into `/zookeeper/config` of its old tree.
         s.members[leader].quorum_port_closed_until = s.now_us + 2_000_000;

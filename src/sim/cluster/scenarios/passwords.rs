@@ -1,12 +1,10 @@
 //! Scripted simulations of the session secret that members generate. Each client has a right password, so a refused
 //! reconnection violates invariant 50.
 
-use ringkeeper_wire::base::open_acl;
-
-use super::script::CLIENT;
+use super::script::{CLIENT, create_ephemeral};
 use super::*;
 use crate::client::ClientState;
-use crate::protocol::{Op, password};
+use crate::protocol::password;
 
 fn plan() -> Plan {
     Plan { shares_secret: true, ..fault_free_plan() }
@@ -60,8 +58,7 @@ fn a_local_session_is_upgraded_as_the_secret_comes_into_force() {
         s.boot(old)?;
         s.until("the secret is in force", |s| s.members[leader].epochs.secret.is_in_force())?;
         s.block_one_way(leader, follower);
-        let acl = Some(open_acl().to_vec());
-        s.send_request(Op::Create { code: 1, path: "/owned".into(), data: None, acl, flags: 1, ttl: 0 });
+        s.send_request(create_ephemeral("/owned"));
         s.wait_ms(50)?;
         s.stop(follower);
         s.connect_to(leader)

@@ -5,17 +5,13 @@
 //! - A dead client's session expires in bounded time, even across elections (invariant 63).
 //! - Clients stay connected through a handover or a zxid rollover (invariant 46).
 
-use super::script::{CLIENT, reconfig, set};
+use super::script::{CLIENT, add_voter, reconfig, set, watch};
 use super::*;
 use crate::client::ClientState;
 use crate::cluster::hiccups::Hiccup;
-use crate::cluster::peers::{ELECTION_PORT, QUORUM_PORT, host};
+use crate::cluster::peers::QUORUM_PORT;
 use crate::failure::violation;
 use crate::protocol::Op;
-
-fn watch() -> Op {
-    Op::GetData { path: "/".into(), watch: true }
-}
 
 /// A client sends a write to a partitioned member and disconnects. The member must drop that write when it rejoins.
 /// Without the marked branch, invariant 66 fails (a closed connection's writes are not resubmitted).
@@ -165,8 +161,7 @@ fn a_holder_dies_after_a_voter_was_added() {
         s.request(reconfig(String::new(), "4"))?;
         s.restart(3)?;
         s.wait_ms(2_000)?;
-        let line = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(3));
-        s.request(reconfig(line, ""))?;
+        s.request(add_voter(3, QUORUM_PORT))?;
         s.wait_ms(2_000)?;
         s.request(Op::Ping)?;
         s.abandon_connection();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringkeeper_wire::base::Epoch;
 
 use super::one_member::close_quorum_port;
-use super::script::{CLIENT, reconfig, set};
+use super::script::{CLIENT, add_voter, reconfig, set};
 use super::*;
 use crate::cluster::peers::{ELECTION_PORT, QUORUM_PORT, host};
 use crate::protocol::Op;
@@ -152,9 +152,7 @@ fn interrupt_a_drawn_change(s: &mut Script, rng: &mut Rng) -> Step {
     let change = if count > 3 && other != leader && rng.chance(400) {
         s.request(removal_of(other))?;
         s.wait_ms(2_000)?;
-        let line =
-            format!("server.{}={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", other + 1, host(other));
-        reconfig(line, "")
+        add_voter(other, QUORUM_PORT)
     } else {
         removal_of(other)
     };

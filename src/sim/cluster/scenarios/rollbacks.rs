@@ -2,7 +2,7 @@
 
 use ringkeeper_wire::base::{Zxid, open_acl};
 
-use super::script::{Script, Step, create, set};
+use super::script::{Script, Step, create, create_ephemeral, set};
 use super::{Plan, fault_free_plan, must_pass, scenario};
 use crate::cluster::rollbacks::LostWrites;
 use crate::failure::violation;
@@ -387,8 +387,6 @@ fn must_stay_out(
 /// The change is older than the member's last snapshot, so its start does not replay it.
 #[test]
 fn one_change_among_transactions_that_changed_nothing_keeps_a_member_out() {
-    let ephemeral =
-        || Op::Create { code: 1, path: "/held".into(), data: None, acl: Some(open_acl().to_vec()), flags: 1, ttl: 0 };
     let set_acl = Op::SetAcl { path: "/common0".into(), acl: Some(open_acl().to_vec()), version: -1 };
     for change in [set_acl, Op::Multi(vec![set(b"in a multi")]), Op::CloseSession] {
         let make = |s: &mut Script, member| {
@@ -398,7 +396,7 @@ fn one_change_among_transactions_that_changed_nothing_keeps_a_member_out() {
         };
         scenario(&fault_free_plan(), "a member yields no change of a znode", Invariant(80), |s| {
             let (mut before, roles) = fork(s, |s, _| match change {
-                Op::CloseSession => s.request(ephemeral()).and_then(|()| s.wait_ms(500)),
+                Op::CloseSession => s.request(create_ephemeral("/held")).and_then(|()| s.wait_ms(500)),
                 _ => Ok(()),
             })?;
             make(&mut before, roles[1])?;

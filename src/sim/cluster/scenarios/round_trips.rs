@@ -4,7 +4,7 @@
 //! follower. The other members must have committed a write before its client can reach them.
 
 use super::links::require;
-use super::script::{CLIENT, set};
+use super::script::{CLIENT, read, set};
 use super::*;
 use crate::client::ClientState;
 use crate::protocol::Op;
@@ -110,7 +110,7 @@ fn syncs_are_repeated_with_the_write_that_they_waited_for() {
         (0..2).for_each(|_| s.send_request(Op::Sync { path: "/".into() }));
         s.wait_ms(50)?;
         s.stop(leader);
-        s.request(Op::GetData { path: "/".into(), watch: false })
+        s.request(read())
     });
 }
 
@@ -188,7 +188,7 @@ fn a_client_brings_an_early_commit_to_members_that_lack_it() {
         s.start_handshake(other, 40_000)?;
         s.wait_ms(300)?;
         s.connect_to(other)?;
-        s.request(Op::GetData { path: "/".into(), watch: false })
+        s.request(read())
     });
 }
 

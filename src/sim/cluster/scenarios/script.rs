@@ -4,7 +4,7 @@
 //! of the simulator fails while it runs.
 
 use ringkeeper_machines::replica::{PeerPort, Replica};
-use ringkeeper_wire::base::{Acl, Epoch, ServerId, Zxid};
+use ringkeeper_wire::base::{Acl, Epoch, OPEN_ACL, ServerId, Zxid};
 use ringkeeper_wire::marks;
 
 use crate::client::ClientState;
@@ -12,6 +12,7 @@ use crate::cluster::hiccups::Hiccup;
 use crate::cluster::lasting_faults::{FOREVER_US, LastingFault};
 use crate::cluster::member::Stop;
 use crate::cluster::network::OnWire;
+use crate::cluster::peers::{ELECTION_PORT, host};
 use crate::cluster::routes::Route;
 use crate::cluster::world::{Cluster, MemberEvent, WorldEvent};
 use crate::disk::BitFlip;
@@ -37,6 +38,24 @@ pub(super) fn reconfig(joining: String, leaving: &str) -> Op {
 
 pub(super) fn create(path: &str, acl: &[Acl]) -> Op {
     Op::Create { code: 1, path: path.into(), data: None, acl: Some(acl.into()), flags: 0, ttl: 0 }
+}
+
+pub(super) fn create_ephemeral(path: &str) -> Op {
+    Op::Create { code: 1, path: path.into(), data: None, acl: Some(OPEN_ACL.to_vec()), flags: 1, ttl: 0 }
+}
+
+pub(super) fn read() -> Op {
+    Op::GetData { path: "/".into(), watch: false }
+}
+
+pub(super) fn watch() -> Op {
+    Op::GetData { path: "/".into(), watch: true }
+}
+
+/// A `reconfig` that makes the member a voter with this quorum port.
+pub(super) fn add_voter(member: usize, quorum_port: u16) -> Op {
+    let line = format!("server.{}={}:{quorum_port}:{ELECTION_PORT}:participant;0.0.0.0:2181", member + 1, host(member));
+    reconfig(line, "")
 }
 
 // Time.

@@ -3,7 +3,7 @@
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
-use super::script::{CLIENT, set};
+use super::script::{CLIENT, read, set};
 use super::*;
 use crate::cluster::member::Stop;
 use crate::protocol::Op;
@@ -136,10 +136,6 @@ fn a_handshake_is_granted_after_two_later_ones() {
         s.until_mark("an abandoned handshake is granted")?;
         s.lose_leader_now(Stop::Kill)
     });
-}
-
-fn read() -> Op {
-    Op::GetData { path: "/".into(), watch: false }
 }
 
 /// The client gives up on a write that waits for the disks, and asks the member `next` whether it has happened.

@@ -1,9 +1,8 @@
 //! Scripted simulations of work that a server splits over several turns of its event loop. Splitting must not reorder
 //! watch events and replies, or the packets of a synchronization.
 
-use super::script::set;
+use super::script::{read, set, watch};
 use super::*;
-use crate::protocol::Op;
 
 /// A shard postpones a watch event, and gets a read from the same client. The event must precede the reply.
 /// Without the marked branch, invariant 9 fails (a watch event precedes later replies).
@@ -14,12 +13,12 @@ fn a_read_comes_while_its_clients_event_is_deferred() {
         s.send_handshake(0, leader, 40_000)?;
         s.connect_to(attached)?;
         s.wait_ms(50)?;
-        s.request(Op::GetData { path: "/".into(), watch: true })?;
+        s.request(watch())?;
         // The shard then finds the commit and the read in one turn.
         let until = s.now_us + 20_000;
         s.members[attached].server.as_mut().unwrap().paused_until[0] = until;
         s.send_requests(0, vec![set(b"fires the watch")]);
-        s.request(Op::GetData { path: "/".into(), watch: false })
+        s.request(read())
     });
 }
 
