@@ -18,7 +18,7 @@ fn rules(perms: i32) -> RuleSet {
 /// Without the marked branch, invariant 76 fails (a forbidden write has no effect).
 #[test]
 fn forbidden_writes_come_between_allowed_ones() {
-    for plan in [fault_free_plan(), Plan { votes: vec![true], ..fault_free_plan() }] {
+    for plan in [fault_free_plan(), voters_plan(1)] {
         scenario(&plan, "the access rules judge a write", Invariant(76), |s| {
             s.connect_to(0)?;
             s.set_access_file(0, rules(Perms::READ));

@@ -260,8 +260,7 @@ fn a_burst_reaches_a_newcomer_while_it_writes_its_epoch() {
 /// Without the marked branch, invariant 19 fails (sessions expire neither early nor late).
 #[test]
 fn a_session_expires_while_the_disk_of_a_standalone_server_is_full() {
-    let plan = Plan { votes: vec![true], ..fault_free_plan() };
-    scenario(&plan, "an expiry waits for room in the journal", Invariant(19), |s| {
+    scenario(&voters_plan(1), "an expiry waits for room in the journal", Invariant(19), |s| {
         s.connect_with_timeout(0, 4_000)?;
         s.members[0].disk_full_until = s.now_us + 20_000_000;
         (0..4).for_each(|_| s.send_request(set(FILLS_A_SEGMENT)));

@@ -13,31 +13,30 @@ use crate::failure::violation;
 /// A one-way partition: the member can send, but receives nothing.
 const RECEIVES_NOTHING: LastingFault = LastingFault::Cut(false, true);
 
+fn apache_like_plan() -> Plan {
+    Plan { apache_like_count: 3, ..fault_free_plan() }
+}
+
 /// The winner of an election stops receiving. The other two must elect a different leader within 2 s.
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
 fn a_candidate_sends_and_receives_nothing() {
-    scenario(
-        &Plan { apache_like_count: 3, ..fault_free_plan() },
-        "a silent leader is dialled anew",
-        Invariant(40),
-        |s| {
-            // Make the winner act like Apache ZooKeeper, which stays a candidate even if no follower reaches it.
-            marks::switch_off("a server yields after its failed term");
-            s.make_leader(0)?;
-            let epoch = s.epoch();
-            s.restart(0)?;
-            s.wait_ms(100)?;
-            // All have voted for member 2, and wait for a better vote. Member 2 can still send over its old
-            // connections.
-            s.inject_lasting_fault(2, RECEIVES_NOTHING);
-            s.wait_ms(2_000)?;
-            if s.epoch() == epoch {
-                return Err(violation!([40], "the member that receives nothing is elected a second time"));
-            }
-            s.must_commit_without(&[(2, RECEIVES_NOTHING)])
-        },
-    );
+    scenario(&apache_like_plan(), "a silent leader is dialled anew", Invariant(40), |s| {
+        // Make the winner act like Apache ZooKeeper, which stays a candidate even if no follower reaches it.
+        marks::switch_off("a server yields after its failed term");
+        s.make_leader(0)?;
+        let epoch = s.epoch();
+        s.restart(0)?;
+        s.wait_ms(100)?;
+        // All have voted for member 2, and wait for a better vote. Member 2 can still send over its old
+        // connections.
+        s.inject_lasting_fault(2, RECEIVES_NOTHING);
+        s.wait_ms(2_000)?;
+        if s.epoch() == epoch {
+            return Err(violation!([40], "the member that receives nothing is elected a second time"));
+        }
+        s.must_commit_without(&[(2, RECEIVES_NOTHING)])
+    });
 }
 
 /// Delays a connection attempt of member 1 by `dial_ms`. Later partitions the winner of an election. The others must
@@ -64,7 +63,7 @@ fn cut_a_candidate_off_after_a_slow_dial(s: &mut Script, dial_ms: u64) -> Step {
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
 fn a_dial_meets_a_stall_long_before_a_candidate_is_cut_off() {
-    scenario(&Plan { apache_like_count: 3, ..fault_free_plan() }, "one slow dial is no distance", Invariant(40), |s| {
+    scenario(&apache_like_plan(), "one slow dial is no distance", Invariant(40), |s| {
         cut_a_candidate_off_after_a_slow_dial(s, 850)
     });
 }
@@ -73,15 +72,10 @@ fn a_dial_meets_a_stall_long_before_a_candidate_is_cut_off() {
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
 fn a_slow_clock_times_the_second_syn_at_less_than_a_second() {
-    scenario(
-        &Plan { apache_like_count: 3, ..fault_free_plan() },
-        "an early second SYN is no distance",
-        Invariant(40),
-        |s| {
-            marks::switch_off("one slow dial is no distance"); // As if the dial before it had lost its SYN too.
-            cut_a_candidate_off_after_a_slow_dial(s, 980)
-        },
-    );
+    scenario(&apache_like_plan(), "an early second SYN is no distance", Invariant(40), |s| {
+        marks::switch_off("one slow dial is no distance"); // As if the dial before it had lost its SYN too.
+        cut_a_candidate_off_after_a_slow_dial(s, 980)
+    });
 }
 
 /// A new leader stops receiving during its synchronization, but still sends. The other three must replace it.
@@ -171,7 +165,7 @@ fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
 #[test]
 #[ignore = "long"]
 fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
-    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
+    let plan = observer_plan();
     for (links, mark) in
         [(1, "an impersonated member comes back late"), (2, "claims to an id are decided in their order")]
     {
@@ -195,7 +189,7 @@ fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
 #[test]
 #[ignore = "long"]
 fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
-    let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
+    let plan = voters_plan(5);
     for fault in [LastingFault::DiskHangs, LastingFault::DiskIsFull] {
         must_pass(&plan, |s| {
             s.make_leader(0)?;
@@ -316,8 +310,7 @@ fn the_leader_dies_just_after_a_short_session_has_ended_a_long_silence() {
 /// Without the marked branch, invariant 46 fails (clients stay connected through a planned change of epoch).
 #[test]
 fn a_voter_returns_with_a_later_promise_while_a_follower_enters_a_planned_epoch() {
-    let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
-    scenario(&plan, "a failed plan becomes an election", Invariant(46), |s| {
+    scenario(&voters_plan(5), "a failed plan becomes an election", Invariant(46), |s| {
         let [_, successor, slow, returning] = s.roles();
         s.connect_to(slow)?;
         s.stop(returning);
@@ -341,7 +334,7 @@ fn a_voter_returns_with_a_later_promise_while_a_follower_enters_a_planned_epoch(
 #[test]
 fn a_voter_returns_with_a_later_promise_after_a_hostile_peer_has_forged_one() {
     for (mark, invariant) in [("a forged promise delays a real one", 40), ("attempts at a role are paced", 65)] {
-        scenario(&Plan { votes: vec![true; 5], ..fault_free_plan() }, mark, Invariant(invariant), |s| {
+        scenario(&voters_plan(5), mark, Invariant(invariant), |s| {
             let ([leader, returning, absent], epoch) = (s.roles(), s.epoch());
             s.connect_to(leader)?;
             s.stop(absent);
@@ -392,28 +385,23 @@ fn a_server_without_a_vote_meets_a_leader_that_never_gets_its_quorum() {
 /// Without the marked branch, invariant 39 fails (a connected majority soon serves clients).
 #[test]
 fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
-    scenario(
-        &Plan { votes: vec![true; 4], ..fault_free_plan() },
-        "a vote for a foreign server is withdrawn",
-        Invariant(39),
-        |s| {
-            s.make_leader(3)?;
-            s.connect_to(3)?;
-            s.wait_ms(3_000)?;
-            let epoch = s.epoch();
-            (0..2).for_each(|member| s.stop(member));
-            s.until("the leader steps down", |s| !s.serves(3))?;
-            s.wait_ms(500)?; // Member 2 votes for member 3, but these two are not a quorum.
-            s.stop(3);
-            assert!(s.mount_foreign_disk(3));
-            // The others learn that member 3 is foreign before they see that vote.
-            (0..2).for_each(|member| s.block_one_way(2, member));
-            [3, 0, 1].into_iter().try_for_each(|member| s.boot(member))?;
-            s.wait_ms(300)?;
-            s.heal_at_once();
-            s.within_ms_or_violate(600, 39, |s| s.until("the three others have a leader", |s| s.epoch() > epoch))
-        },
-    );
+    scenario(&voters_plan(4), "a vote for a foreign server is withdrawn", Invariant(39), |s| {
+        s.make_leader(3)?;
+        s.connect_to(3)?;
+        s.wait_ms(3_000)?;
+        let epoch = s.epoch();
+        (0..2).for_each(|member| s.stop(member));
+        s.until("the leader steps down", |s| !s.serves(3))?;
+        s.wait_ms(500)?; // Member 2 votes for member 3, but these two are not a quorum.
+        s.stop(3);
+        assert!(s.mount_foreign_disk(3));
+        // The others learn that member 3 is foreign before they see that vote.
+        (0..2).for_each(|member| s.block_one_way(2, member));
+        [3, 0, 1].into_iter().try_for_each(|member| s.boot(member))?;
+        s.wait_ms(300)?;
+        s.heal_at_once();
+        s.within_ms_or_violate(600, 39, |s| s.until("the three others have a leader", |s| s.epoch() > epoch))
+    });
 }
 
 /// A failover may take longer if a follower has discarded its tree, because it votes only after reloading the tree.
@@ -440,7 +428,7 @@ fn a_new_leader_stops_after_sending_a_snapshot() {
 /// client must stay connected.
 #[test]
 fn an_observer_loses_the_new_leader_during_its_synchronization() {
-    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
+    let plan = observer_plan();
     for is_synchronized in [false, true] {
         must_pass(&plan, |s| {
             let [old_leader, _, _, observer] = s.roles();

@@ -49,7 +49,7 @@ fn must_commit_on(graph: &Graph, s: &mut Script) -> Step {
 #[ignore = "exhaustive"]
 fn every_graph_of_three_and_five_voters() {
     for (voters, workable) in [(3, 4 + 3), (5, 998)] {
-        let (plan, pairs) = (Plan { votes: vec![true; voters], ..fault_free_plan() }, pairs(voters));
+        let (plan, pairs) = (voters_plan(voters), pairs(voters));
         let graph =
             |bits: u64| Graph::from_iter((0..).zip(&pairs).filter(|(at, _)| bits >> at & 1 == 1).map(|it| *it.1));
         let graphs =
@@ -68,8 +68,7 @@ fn every_graph_of_three_and_five_voters() {
 #[test]
 #[ignore = "long"]
 fn only_the_lowest_id_reaches_the_others() {
-    let (plan, star) =
-        (Plan { votes: vec![true; 5], ..fault_free_plan() }, Graph::from_iter((1..5).map(|leaf| (0, leaf))));
+    let (plan, star) = (voters_plan(5), Graph::from_iter((1..5).map(|leaf| (0, leaf))));
     for mark in ["a candidate without a quorum withdraws", "a leader is followed on its word"] {
         scenario(&plan, mark, Invariant(67), |s| must_commit_on(&star, s));
     }
@@ -80,8 +79,7 @@ fn only_the_lowest_id_reaches_the_others() {
 /// Without the marked branch, invariant 67 fails (the ensemble commits if a voter reaches a quorum).
 #[test]
 fn a_half_cut_voter_is_ahead() {
-    let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
-    scenario(&plan, "a candidate without a quorum withdraws", Invariant(67), |s| {
+    scenario(&voters_plan(5), "a candidate without a quorum withdraws", Invariant(67), |s| {
         s.make_leader(4)?;
         s.connect_to(4)?;
         (0..3).for_each(|other| s.block_both_ways(4, other));

@@ -40,22 +40,17 @@ fn a_follower_is_cut_off_for_a_moment() {
 /// Without the marked branch, invariant 1 fails (each acknowledged write takes effect exactly once).
 #[test]
 fn an_observer_returns_before_its_write_is_committed() {
-    scenario(
-        &Plan { votes: vec![true, true, true, false], ..fault_free_plan() },
-        "an observer waits for its own writes",
-        Invariant(1),
-        |s| {
-            let [leader, first, second, observer] = s.roles();
-            s.connect_to(observer)?;
-            s.wait_ms(1_000)?;
-            s.stall_disk_ms(first, 2_000);
-            s.stall_disk_ms(second, 2_000);
-            s.send_request(set(b"once"));
-            s.wait_ms(50)?;
-            s.reset_link(observer, leader)?;
-            s.write(b"behind it")
-        },
-    );
+    scenario(&observer_plan(), "an observer waits for its own writes", Invariant(1), |s| {
+        let [leader, first, second, observer] = s.roles();
+        s.connect_to(observer)?;
+        s.wait_ms(1_000)?;
+        s.stall_disk_ms(first, 2_000);
+        s.stall_disk_ms(second, 2_000);
+        s.send_request(set(b"once"));
+        s.wait_ms(50)?;
+        s.reset_link(observer, leader)?;
+        s.write(b"behind it")
+    });
 }
 
 /// A partitioned leader proposes writes, is replaced, and must truncate them. Its client must stay connected and get
@@ -253,8 +248,7 @@ fn a_follower_returns_with_outstanding_proposals() {
 #[test]
 fn a_learner_loses_its_leader_again_before_it_has_a_lease() {
     for place in [2, 3] {
-        let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
-        scenario(&plan, "a leader is lost before its first lease", Invariant(62), |s| {
+        scenario(&observer_plan(), "a leader is lost before its first lease", Invariant(62), |s| {
             let members: [usize; 4] = s.roles();
             let (leader, learner) = (members[0], members[place]);
             s.connect_to(learner)?;
@@ -271,23 +265,18 @@ fn a_learner_loses_its_leader_again_before_it_has_a_lease() {
 /// Without the marked branch, invariant 62 fails (a short fault closes no connection).
 #[test]
 fn a_follower_sleeps_through_two_elections() {
-    scenario(
-        &Plan { votes: vec![true; 5], ..fault_free_plan() },
-        "clients are held for any later epoch",
-        Invariant(62),
-        |s| {
-            let [.., sleeper] = s.roles::<5>();
-            s.connect_to(sleeper)?;
-            s.wait_ms(200)?;
-            s.pause_ms(sleeper, 2_000);
-            for _ in 0..2 {
-                let [leader] = s.roles();
-                s.restart(leader)?;
-                s.wait_ms(1_000)?;
-            }
-            s.within_ms_or_violate(1_000, 62, |s| s.write(b"on the same connection"))
-        },
-    );
+    scenario(&voters_plan(5), "clients are held for any later epoch", Invariant(62), |s| {
+        let [.., sleeper] = s.roles::<5>();
+        s.connect_to(sleeper)?;
+        s.wait_ms(200)?;
+        s.pause_ms(sleeper, 2_000);
+        for _ in 0..2 {
+            let [leader] = s.roles();
+            s.restart(leader)?;
+            s.wait_ms(1_000)?;
+        }
+        s.within_ms_or_violate(1_000, 62, |s| s.write(b"on the same connection"))
+    });
 }
 
 /// The leader is paused ten times for 0.5 s. The members must learn to wait longer, so that at most one election
@@ -388,24 +377,19 @@ fn the_leader_dies_while_all_disks_are_slow() {
 #[test]
 fn a_session_expires_while_all_disks_stall() {
     for reader in [1, 3] {
-        scenario(
-            &Plan { votes: vec![true, true, true, false], ..fault_free_plan() },
-            "a lease names the expiring sessions",
-            Invariant(62),
-            |s| {
-                let members: [usize; 4] = s.roles();
-                s.send_handshake(0, members[0], 4_000)?;
-                s.wait_ms(3_500)?;
-                s.connect_with_timeout(members[reader], 4_000)?;
-                s.wait_ms(50)?;
-                members.into_iter().for_each(|member| s.stall_disk_ms(member, 8_500));
-                for _ in 0..9 {
-                    s.wait_ms(1_000)?;
-                    s.within_ms_or_violate(100, 62, |s| s.request(Op::Ping))?;
-                }
-                Ok(())
-            },
-        );
+        scenario(&observer_plan(), "a lease names the expiring sessions", Invariant(62), |s| {
+            let members: [usize; 4] = s.roles();
+            s.send_handshake(0, members[0], 4_000)?;
+            s.wait_ms(3_500)?;
+            s.connect_with_timeout(members[reader], 4_000)?;
+            s.wait_ms(50)?;
+            members.into_iter().for_each(|member| s.stall_disk_ms(member, 8_500));
+            for _ in 0..9 {
+                s.wait_ms(1_000)?;
+                s.within_ms_or_violate(100, 62, |s| s.request(Op::Ping))?;
+            }
+            Ok(())
+        });
     }
 }
 

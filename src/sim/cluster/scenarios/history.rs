@@ -81,8 +81,7 @@ fn a_backup_comes_from_a_member_that_knows_a_later_list_of_servers() {
 /// Without the marked branch, invariant 64 fails (a synchronization does not shorten the history).
 #[test]
 fn a_member_keeps_its_past_when_it_gets_a_snapshot() {
-    let plan = Plan { snapshots_only: true, ..fault_free_plan() };
-    scenario(&plan, "the committed past is kept", Invariant(64), |s| {
+    scenario(&snapshot_plan(), "the committed past is kept", Invariant(64), |s| {
         let [leader, follower] = s.roles();
         s.connect_to(leader)?;
         s.snapshot(follower)?;
@@ -126,8 +125,7 @@ fn a_deposed_leader_keeps_its_past_without_its_last_proposal() {
 #[test]
 #[ignore = "long"]
 fn a_power_failure_brings_back_a_purged_snapshot_without_its_segment() {
-    let plan = Plan { snapshots_only: true, ..fault_free_plan() };
-    scenario(&plan, "a snapshot without its segments is no base", Invariant(64), |s| {
+    scenario(&snapshot_plan(), "a snapshot without its segments is no base", Invariant(64), |s| {
         let [leader, follower] = s.roles();
         s.connect_to(leader)?;
         s.wait_ms(200)?;
@@ -305,8 +303,7 @@ fn a_member_is_imported_twice_and_its_earlier_files_stay() {
 #[test]
 #[ignore = "long"]
 fn an_abandoned_synchronization_leaves_a_link_to_a_segment_that_is_purged() {
-    let plan = Plan { snapshots_only: true, ..fault_free_plan() };
-    scenario(&plan, "a segment counts only in its own folder", Invariant(55), |s| {
+    scenario(&snapshot_plan(), "a segment counts only in its own folder", Invariant(55), |s| {
         let [leader, follower, other] = s.roles();
         s.connect_to(leader)?;
         s.write(b"old")?;

@@ -66,8 +66,7 @@ fn begin_transfer(s: &mut Script) -> Step<usize> {
 #[test]
 fn a_far_learner_misses_its_leader_for_a_moment() {
     for at in [2, 3] {
-        let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
-        scenario(&plan, "a suspicion destroys nothing", Invariant(62), |s| {
+        scenario(&observer_plan(), "a suspicion destroys nothing", Invariant(62), |s| {
             let far = s.roles::<4>()[at];
             s.connect_with_timeout(far, 10_000)?;
             s.set_link_speed(far, 250, None);
@@ -295,7 +294,7 @@ fn a_commit_ends_an_observers_wait_for_its_synchronization() {
 /// Without the marked branch, invariant 69 fails (leadership goes to the best placed voter).
 #[test]
 fn the_preferred_voter_does_not_reach_the_other_follower() {
-    scenario(&Plan { priority_member: Some(0), ..fault_free_plan() }, "a priority needs reach", Invariant(69), |s| {
+    scenario(&priority_plan(), "a priority needs reach", Invariant(69), |s| {
         s.make_leader(2)?;
         s.block_both_ways(0, 1);
         s.wait_ms(30_000)?;
@@ -340,29 +339,24 @@ fn the_voter_with_the_highest_id_is_far_away() {
 #[test]
 #[ignore = "long"]
 fn the_preferred_voter_restarts_and_is_then_relieved() {
-    scenario(
-        &Plan { priority_member: Some(0), ..fault_free_plan() },
-        "leadership returns by priority",
-        Invariant(69),
-        |s| {
-            s.wait_ms(11_000)?;
-            require(s.roles() == [0], 69, "the preferred voter leads")?;
-            s.stop(0);
-            s.wait_ms(1_000)?;
-            let epoch = s.epoch();
-            for _ in 0..5 {
-                s.boot(0)?;
-                s.wait_ms(6_000)?;
-                s.stop(0);
-            }
+    scenario(&priority_plan(), "leadership returns by priority", Invariant(69), |s| {
+        s.wait_ms(11_000)?;
+        require(s.roles() == [0], 69, "the preferred voter leads")?;
+        s.stop(0);
+        s.wait_ms(1_000)?;
+        let epoch = s.epoch();
+        for _ in 0..5 {
             s.boot(0)?;
-            s.wait_ms(60_000)?;
-            require(s.roles() == [0] && s.epoch() == epoch.next(), 69, "leadership has returned once")?;
-            s.make_leader(1)?;
-            s.wait_ms(60_000)?;
-            require(s.roles() == [1], 69, "the operator's choice stands")
-        },
-    );
+            s.wait_ms(6_000)?;
+            s.stop(0);
+        }
+        s.boot(0)?;
+        s.wait_ms(60_000)?;
+        require(s.roles() == [0] && s.epoch() == epoch.next(), 69, "leadership has returned once")?;
+        s.make_leader(1)?;
+        s.wait_ms(60_000)?;
+        require(s.roles() == [1], 69, "the operator's choice stands")
+    });
 }
 
 /// Tests the checker: writes that were already queued for a link may still be sent after their client has left.

@@ -38,8 +38,7 @@ fn must_recover(s: &mut Script, suspect: usize) -> Step {
 #[test]
 fn a_follower_with_a_new_disk_asks_for_a_tree_with_a_flipped_bit() {
     for has_wrong_file in [false, true] {
-        let plan = Plan { snapshots_only: true, ..fault_free_plan() };
-        scenario(&plan, CHECKED, Invariant(42), |s| {
+        scenario(&snapshot_plan(), CHECKED, Invariant(42), |s| {
             let [leader, renewed] = s.roles();
             flip_bit(s, leader)?;
             if has_wrong_file {
@@ -57,7 +56,7 @@ fn a_follower_with_a_new_disk_asks_for_a_tree_with_a_flipped_bit() {
 /// Without the marked branch, invariant 42 fails (every tree has the digest of its transactions).
 #[test]
 fn the_only_current_voter_has_a_flipped_bit() {
-    scenario(&Plan { snapshots_only: true, ..fault_free_plan() }, CHECKED, Invariant(42), |s| {
+    scenario(&snapshot_plan(), CHECKED, Invariant(42), |s| {
         let [leader, lagging, absent] = s.roles();
         s.stop(lagging);
         flip_bit(s, leader)?;

@@ -72,6 +72,24 @@ fn fault_free_plan() -> Plan {
     }
 }
 
+fn voters_plan(count: usize) -> Plan {
+    Plan { votes: vec![true; count], ..fault_free_plan() }
+}
+
+/// Three voters, and member 3 as an observer.
+fn observer_plan() -> Plan {
+    Plan { votes: vec![true, true, true, false], ..fault_free_plan() }
+}
+
+fn snapshot_plan() -> Plan {
+    Plan { snapshots_only: true, ..fault_free_plan() }
+}
+
+/// Member 0 is the preferred leader.
+fn priority_plan() -> Plan {
+    Plan { priority_member: Some(0), ..fault_free_plan() }
+}
+
 /// Starts the members and runs the script. Returns the violation, if there is one.
 fn run_script(seed: u64, plan: &Plan, scripted_steps: &impl Fn(&mut Script) -> Step) -> Option<Violation> {
     let world = Script::new(Options { seed, sabotage: None, trace: true }, |_| plan.clone());

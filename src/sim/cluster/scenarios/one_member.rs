@@ -87,8 +87,7 @@ fn the_leader_dies_and_nobody_can_dial_the_next() {
     for (voters, firewalled, round_trip_ms, within_ms) in
         [(3, 2..3, 0, 2_000), (5, 3..5, 0, 4_000), (3, 2..3, 100, 6_000)]
     {
-        let plan = Plan { votes: vec![true; voters], ..fault_free_plan() };
-        scenario(&plan, "a server yields after its failed term", Invariant(73), |s| {
+        scenario(&voters_plan(voters), "a server yields after its failed term", Invariant(73), |s| {
             s.make_leader(0)?;
             s.connect_to(1)?;
             s.set_link_speed(1, round_trip_ms, None);
@@ -125,8 +124,7 @@ fn the_only_voter_that_can_lead_yields() {
 /// Without the marked branch, invariant 73 fails (a firewalled voter causes only one failed attempt).
 #[test]
 fn a_slow_leader_gives_up_while_a_firewalled_voter_yields() {
-    let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
-    scenario(&plan, "a server yields after its failed term", Invariant(73), |s| {
+    scenario(&voters_plan(5), "a server yields after its failed term", Invariant(73), |s| {
         let [healthy, slow, firewalled] = [2, 3, 4];
         s.make_leader(firewalled)?;
         s.connect_to(firewalled)?;
@@ -146,22 +144,17 @@ fn a_slow_leader_gives_up_while_a_firewalled_voter_yields() {
 /// Without the marked branch, invariant 69 fails (leadership goes to the best placed voter).
 #[test]
 fn nobody_can_dial_the_preferred_voter() {
-    scenario(
-        &Plan { priority_member: Some(0), ..fault_free_plan() },
-        "a successor can be dialled",
-        Invariant(69),
-        |s| {
-            s.make_leader(2)?;
-            close_quorum_port(s, 0, 1..3);
-            s.restart(0)?;
-            let epoch = s.epoch();
-            s.wait_ms(30_000)?;
-            require(s.epoch() == epoch, 69, "the leader stays")?;
-            require(s.hand_over_to(0).is_err(), 69, "the operator is told")?;
-            s.network.firewalls.clear();
-            s.until_or_violate(&[69], "the preferred voter leads", |s| s.roles() == [0])
-        },
-    );
+    scenario(&priority_plan(), "a successor can be dialled", Invariant(69), |s| {
+        s.make_leader(2)?;
+        close_quorum_port(s, 0, 1..3);
+        s.restart(0)?;
+        let epoch = s.epoch();
+        s.wait_ms(30_000)?;
+        require(s.epoch() == epoch, 69, "the leader stays")?;
+        require(s.hand_over_to(0).is_err(), 69, "the operator is told")?;
+        s.network.firewalls.clear();
+        s.until_or_violate(&[69], "the preferred voter leads", |s| s.roles() == [0])
+    });
 }
 
 /// Only the leader can connect to the voter with priority. The handover fails, and must not be retried more than once

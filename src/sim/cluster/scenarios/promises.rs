@@ -238,8 +238,7 @@ fn a_holder_raises_its_timeout_while_the_disks_are_slow() {
 /// Without the marked branch, invariant 46 fails (clients stay connected through a planned change of epoch).
 #[test]
 fn no_epoch_lasts_until_a_second_lease() {
-    let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
-    scenario(&plan, "no touch waits for a leader that relays none", Invariant(46), |s| {
+    scenario(&voters_plan(5), "no touch waits for a leader that relays none", Invariant(46), |s| {
         let [leader, other, _, attached] = s.roles();
         s.connect_with_timeout(attached, 4_000)?;
         (0..5).for_each(|member| s.set_link_speed(member, 20, None));

@@ -3,7 +3,7 @@
 use ringkeeper_wire::base::{Zxid, open_acl};
 
 use super::script::{Script, Step, create, create_ephemeral, set};
-use super::{Plan, fault_free_plan, must_pass, scenario};
+use super::{fault_free_plan, must_pass, scenario, snapshot_plan};
 use crate::cluster::rollbacks::LostWrites;
 use crate::failure::violation;
 use crate::protocol::Op;
@@ -152,10 +152,6 @@ fn forget_epoch_ends(s: &mut Script, member: usize) {
     s.members[member].epochs.progress_files.iter_mut().flatten().for_each(|it| it.epoch_ends = Default::default());
 }
 
-fn with_snapshots() -> Plan {
-    Plan { snapshots_only: true, ..fault_free_plan() }
-}
-
 #[test]
 fn a_member_keeps_the_writes_that_its_leader_wants_truncated() {
     let mark = "a member refuses a leader that is behind its commits";
@@ -205,7 +201,7 @@ fn a_member_logs_nothing_that_contradicts_a_leader_without_an_identity() {
 #[test]
 fn a_member_sets_its_files_aside_after_many_epochs() {
     let mark = "a member keeps its files if the leader has forgotten its epoch";
-    scenario(&with_snapshots(), mark, Invariant(80), |s| {
+    scenario(&snapshot_plan(), mark, Invariant(80), |s| {
         let (intact, _) = roll_back_majority(s, Lost::Overwritten, 9)?;
         for _ in 0..10 {
             let [leader] = s.roles();
@@ -221,7 +217,7 @@ fn a_member_sets_its_files_aside_after_many_epochs() {
 #[test]
 fn a_member_keeps_the_writes_that_a_snapshot_of_a_later_epoch_lacks() {
     let mark = "a member refuses a snapshot that contradicts its commits";
-    scenario(&with_snapshots(), mark, Invariant(80), |s| {
+    scenario(&snapshot_plan(), mark, Invariant(80), |s| {
         let (intact, last) = roll_back_majority(s, Lost::InKnownEpoch, 9)?;
         let others = Vec::from_iter((0..3).filter(|member| *member != intact));
         for member in &others {
@@ -241,7 +237,7 @@ fn a_member_keeps_the_writes_that_a_snapshot_of_a_later_epoch_lacks() {
 #[test]
 fn a_member_keeps_the_writes_whose_loss_later_writes_hide() {
     for lost in [Lost::InKnownEpoch, Lost::InReusedEpoch] {
-        scenario(&with_snapshots(), "a member refuses a leader that has skipped its commits", Invariant(80), |s| {
+        scenario(&snapshot_plan(), "a member refuses a leader that has skipped its commits", Invariant(80), |s| {
             let (intact, last) = roll_back_majority(s, lost, 0)?;
             for _ in 0..9 {
                 s.request(create("/sibling", &open_acl()))?;
@@ -355,7 +351,7 @@ fn transactions_that_changed_no_znode_keep_no_member_out() {
     for lost in [Lost::InKnownEpoch, Lost::InReusedEpoch] {
         scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(lost, 0));
         scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(lost, 30));
-        scenario(&with_snapshots(), mark, Invariant(80), yield_by_itself(lost, 30));
+        scenario(&snapshot_plan(), mark, Invariant(80), yield_by_itself(lost, 30));
     }
     let mark = "a member yields only to a snapshot";
     scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(Lost::InKnownEpoch, 0));

@@ -66,8 +66,7 @@ fn a_follower_with_a_slow_disk_commits_before_the_writer_can_ask_it() {
 /// Without the marked branch, invariant 71 fails (a write is seen through other members).
 #[test]
 fn an_observer_commits_before_the_writer_can_ask_it() {
-    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
-    scenario(&plan, "all learners commit early or none", Invariant(71), |s| {
+    scenario(&observer_plan(), "all learners commit early or none", Invariant(71), |s| {
         connect_far(s, 1)?;
         (0..10).try_for_each(|_| write_and_look_elsewhere(s, 20_000))
     });

@@ -400,7 +400,7 @@ fn the_session_of_such_a_handshake_has_been_silent_since_the_last_epoch() {
 /// Without the marked branch, invariant 15 fails (a write's reply is its true outcome).
 #[test]
 fn one_read_brings_a_request_and_a_packet_that_ends_the_link() {
-    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
+    let plan = observer_plan();
     for role in [2, 3] {
         scenario(&plan, "a request of a dropped learner is lost", Invariant(15), |s| {
             let (successor, attached) = (s.roles::<2>()[1], s.roles::<4>()[role]);
