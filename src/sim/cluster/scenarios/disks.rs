@@ -36,8 +36,7 @@ fn a_journal_waits_at_the_reserve_of_a_disk_that_has_room_beside_it() {
 fn snapshots_of_transactions_without_a_quorum_take_the_last_inodes() {
     let plan = Plan { disk_bytes: Some(100 << 20), disk_files: Some(10), ..fault_free_plan() };
     scenario(&plan, "an uncommitted snapshot is purged", Invariant(39), |s| {
-        let [leader, first, second] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, first, second] = s.connect_to_leader()?;
         s.stall_disk_ms(first, 8_000);
         s.stall_disk_ms(second, 8_000);
         for _ in 0..20 {
@@ -60,8 +59,7 @@ fn a_snapshot_lies_under_the_name_of_a_later_one() {
         "a snapshot has the name of another",
         Invariant(35),
         |s| {
-            let [leader, follower] = s.roles();
-            s.connect_to(leader)?;
+            let [_, follower] = s.connect_to_leader()?;
             let older = s.snapshot(follower)?;
             (0..30).try_for_each(|_| s.write(b"several segments"))?;
             let newer = s.snapshot(follower)?;
@@ -75,19 +73,24 @@ fn a_snapshot_lies_under_the_name_of_a_later_one() {
     );
 }
 
+/// Stops a follower after three writes, damages the first of them in its journal, and returns the follower.
+fn damage_a_follower(s: &mut Script) -> Step<usize> {
+    let [_, follower] = s.connect_to_leader()?;
+    for value in ["first", "second", "third"] {
+        s.write(value.as_bytes())?;
+        s.wait_ms(50)?;
+    }
+    s.stop(follower);
+    s.damage_record(follower, b"first");
+    Ok(follower)
+}
+
 /// An isolated follower starts with a damaged journal, and is asked for a snapshot. It must not write one.
 /// Without the marked branch, invariant 35 fails (damage is detected, and needed files are kept).
 #[test]
 fn a_snapshot_comes_due_on_a_damaged_member() {
     scenario(&fault_free_plan(), "a damaged member takes no snapshot", Invariant(35), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
-        for value in ["first", "second", "third"] {
-            s.write(value.as_bytes())?;
-            s.wait_ms(50)?;
-        }
-        s.stop(follower);
-        s.damage_record(follower, b"first");
+        let follower = damage_a_follower(s)?;
         s.isolate(follower);
         s.boot(follower)?;
         let written = s.summary.snapshots;
@@ -106,14 +109,7 @@ fn a_snapshot_comes_due_on_a_damaged_member() {
 #[test]
 fn a_damaged_member_is_repaired() {
     scenario(&fault_free_plan(), "damaged files are kept before they are replaced", Invariant(35), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
-        for value in ["first", "second", "third"] {
-            s.write(value.as_bytes())?;
-            s.wait_ms(50)?;
-        }
-        s.stop(follower);
-        s.damage_record(follower, b"first");
+        let follower = damage_a_follower(s)?;
         s.boot(follower)?;
         s.must_converge()
     });
@@ -125,8 +121,7 @@ fn a_damaged_member_is_repaired() {
 #[test]
 fn a_restore_is_cancelled_after_the_data_was_set_aside() {
     scenario(&fault_free_plan(), "a cancelled replacement leaves no copy", Invariant(35), |s| {
-        let [leader, first, second] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, first, second] = s.connect_to_leader()?;
         s.write(b"in the backup")?;
         s.wait_ms(200)?;
         let backup = s.take_backup(leader).ok_or("the state is not committed")?;
@@ -150,8 +145,7 @@ fn a_restore_is_cancelled_after_the_data_was_set_aside() {
 #[test]
 fn power_fails_after_a_start_on_moved_files() {
     scenario(&fault_free_plan(), "a start syncs the files that it finds", Invariant(35), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [_, follower] = s.connect_to_leader()?;
         for value in ["before the move", "after the move"] {
             s.write(value.as_bytes())?;
             s.wait_ms(200)?;
@@ -169,8 +163,7 @@ fn power_fails_after_a_start_on_moved_files() {
 #[test]
 fn power_fails_again_before_a_start_has_noted_what_it_found() {
     scenario(&fault_free_plan(), "a start finds records that no note names", Invariant(33), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [_, follower] = s.connect_to_leader()?;
         s.wait_ms(200)?;
         s.save_file_copies(follower);
         s.send_request(set(b"lands with the crash"));
@@ -213,8 +206,7 @@ fn a_burst_fills_all_disks_before_its_snapshots_are_committed() {
 fn a_snapshot_fails_after_it_has_taken_the_last_inode() {
     let plan = Plan { disk_bytes: Some(100 << 20), disk_files: Some(14), ..fault_free_plan() };
     scenario(&plan, "the room of a discarded snapshot is measured", Invariant(29), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [_, follower] = s.connect_to_leader()?;
         s.members[follower].faults.snapshots_fail = true;
         while s.free_space(follower).volumes[0].free_files > 2 || s.has_ready_segment(follower) {
             s.write(b"until the journal is down to the reserve")?;
@@ -241,8 +233,7 @@ fn a_burst_reaches_a_newcomer_while_it_writes_its_epoch() {
     let plan =
         Plan { disk_bytes: Some(100 << 20), disk_files: Some(14), doubts_empty_disks: true, ..fault_free_plan() };
     scenario(&plan, "a newcomer keeps the reserve", Invariant(29), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [_, follower] = s.connect_to_leader()?;
         s.stop(follower);
         s.lose_disk(follower);
         s.wait_ms(1_000)?;
@@ -267,8 +258,7 @@ fn a_session_expires_while_the_disk_of_a_standalone_server_is_full() {
         s.wait_ms(100)?;
         s.abandon_connection();
         s.wait_ms(20_000)?;
-        let has_ended = |s: &Script| s.ground_truth.commits.model.sessions_at(i64::MAX).next().is_none();
-        s.within_ms_or_violate(1_000, 19, |s| s.until("the session ends", has_ended))
+        s.within_ms_or_violate(1_000, 19, |s| s.until("the session ends", |s| s.session_count() == 0))
     });
 }
 
@@ -287,8 +277,7 @@ fn a_session_expires_while_snapshots_fail_at_the_reserve() {
         s.abandon_connection();
         s.wait_ms(20_000)?;
         s.members[0].faults.snapshots_fail = false;
-        let has_ended = |s: &Script| s.ground_truth.commits.model.sessions_at(i64::MAX).next().is_none();
-        s.within_ms_or_violate(4_000, 19, |s| s.until("the session ends", has_ended))
+        s.within_ms_or_violate(4_000, 19, |s| s.until("the session ends", |s| s.session_count() == 0))
     });
 }
 
@@ -332,8 +321,7 @@ fn a_leaders_snapshot_takes_the_last_inode() {
         ..fault_free_plan()
     };
     scenario(&plan, "a new lineage waits for its first segment", Invariant(39), |s| {
-        let [leader, follower, other] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, follower, other] = s.connect_to_leader()?;
         for _ in 0..20 {
             s.write(b"old files that a purge could free")?;
             s.snapshot(follower)?;
@@ -363,8 +351,7 @@ fn a_leaders_snapshot_takes_the_last_inode() {
 #[test]
 fn a_disk_is_lost_while_a_list_of_two_is_on_its_way() {
     scenario(&Plan { reconfigs: true, ..fault_free_plan() }, "a list on its way needs the disk", Invariant(39), |s| {
-        let [leader, staying, leaving] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, staying, leaving] = s.connect_to_leader()?;
         s.wait_ms(200)?;
         s.liveness.requested_voters_mask = 1 << leader | 1 << staying;
         s.send_request(reconfig(String::new(), &(leaving + 1).to_string()));
@@ -387,8 +374,7 @@ fn a_disk_is_lost_while_a_list_of_two_is_on_its_way() {
 fn old_snapshots_fill_a_disk_and_the_purge_ends_the_warning() {
     let plan = Plan { disk_bytes: Some(2 << 20), ..fault_free_plan() };
     scenario(&plan, "a purge goes on until room is ample", Invariant(39), |s| {
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         for _ in 0..80 {
             s.write(&[7; 15_000])?;
             s.snapshot(leader)?;
@@ -469,8 +455,7 @@ fn a_verification_on_full_disks_outlasts_the_members_roles() {
 fn a_member_loses_its_leader_while_it_verifies_a_snapshot() {
     let plan = Plan { disk_bytes: Some(100 << 20), ..fault_free_plan() };
     scenario(&plan, "a known commit outlasts its leader", Invariant(39), |s| {
-        let [leader, follower, other] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, follower, other] = s.connect_to_leader()?;
         for _ in 0..6 {
             (0..3).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
             s.snapshot(follower)?;
@@ -492,8 +477,7 @@ fn a_member_loses_its_leader_while_it_verifies_a_snapshot() {
 fn old_files_are_deleted_while_a_newer_snapshot_is_read_back() {
     let plan = Plan { disk_bytes: Some(2 << 20), snap_count: 6, ..fault_free_plan() };
     scenario(&plan, "an older whole snapshot allows a purge", Invariant(62), |s| {
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         use_disk_space(s, 2 << 20, 1_000)?;
         s.plan.read_back_us = 60_000_000;
         let free = s.free_space(leader).volumes[0].free;
@@ -509,8 +493,7 @@ const FILLS_A_SEGMENT: &[u8] = &[7; 40_000];
 /// `later` is written in the previous epoch, after the follower's only snapshot. `first` is the first write of the
 /// current epoch.
 fn lose_the_end_of_an_epoch(s: &mut Script, later: Option<Op>, first: Op) -> Step<usize> {
-    let [leader, follower, other] = s.roles();
-    s.connect_to(leader)?;
+    let [_, follower, other] = s.connect_to_leader()?;
     s.write(FILLS_A_SEGMENT)?;
     s.snapshot(follower)?;
     later.into_iter().try_for_each(|op| s.request(op))?;
@@ -574,8 +557,7 @@ fn few_files() -> Plan {
 /// Makes a member run low on disk space while it leads an epoch without transactions. `first` is the first write of the
 /// next epoch. Stops the member after its purge, and returns it.
 fn purge_after_an_empty_epoch(s: &mut Script, first: Op) -> Step<usize> {
-    let [leader, other] = s.roles();
-    s.connect_to(leader)?;
+    let [leader, other] = s.connect_to_leader()?;
     (0..5).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
     s.make_leader(other)?;
     s.set_free_inodes(other, 2);

@@ -170,8 +170,7 @@ fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
         [(1, "an impersonated member comes back late"), (2, "claims to an id are decided in their order")]
     {
         scenario(&plan, mark, Invariant(40), |s| {
-            let [leader, _, _, observer] = s.roles();
-            s.connect_to(leader)?;
+            let [leader, _, _, observer] = s.connect_to_leader()?;
             s.stop(observer);
             s.wait_ms(1_000)?;
             for _ in 0..links {
@@ -237,8 +236,7 @@ fn a_joiner_is_elected_before_it_has_moved_to_its_new_port() {
 #[test]
 fn two_handshakes_of_a_session_wait_at_one_member_before_an_election() {
     scenario(&fault_free_plan(), "an answer names its move", Invariant(57), |s| {
-        let [leader, _, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, _, follower] = s.connect_to_leader()?;
         s.wait_ms(200)?;
         s.block_one_way(follower, leader);
         for _ in 0..2 {
@@ -411,8 +409,7 @@ fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
 fn a_new_leader_stops_after_sending_a_snapshot() {
     let plan = Plan { snapshots_only: true, reload_us: Some(3_000_000), ..fault_free_plan() };
     scenario(&plan, "a fail-over waits for a reload", Invariant(40), |s| {
-        let [leader, successor, other] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, successor, other] = s.connect_to_leader()?;
         s.hand_over_to(successor)?;
         s.until("a follower has replaced its tree", |s| {
             [leader, other].iter().flat_map(|it| &s.members[*it].server).any(|it| it.machine.standing().is_none())

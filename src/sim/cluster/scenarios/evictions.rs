@@ -37,10 +37,6 @@ fn inject(s: &mut Script, fault: Fault, attached: usize) {
     }
 }
 
-fn has_ended(s: &Script, session: i64) -> bool {
-    s.ground_truth.commits.model.session(session).is_none()
-}
-
 /// The client pings, and reconnects to one member after another, until `is_over`. That must take at most `ms`.
 fn resist(s: &mut Script, ms: u64, is_over: impl Fn(&Script) -> bool) -> Step {
     for round in 0..ms as usize / 100 {
@@ -73,7 +69,7 @@ fn the_operator_ends_a_holder_that_hears_nothing() {
             let session = take_lock(s, members[2])?;
             inject(s, fault, members[2]);
             s.end_session_of(CLIENT, members[asked])?;
-            s.until_or_violate(&[59], "the session ends", |s| has_ended(s, session))
+            s.until_or_violate(&[59], "the session ends", |s| !s.has_session(session))
         });
     }
 }
@@ -102,7 +98,7 @@ fn an_evicted_holder_pings_and_reconnects() {
             let members: [usize; 2] = s.roles();
             let session = take_lock(s, members[attached])?;
             s.end_session_of(CLIENT, members[1])?;
-            resist(s, 12_500, |s| has_ended(s, session))
+            resist(s, 12_500, |s| !s.has_session(session))
         });
     }
 }
@@ -118,7 +114,7 @@ fn the_leader_dies_while_an_evicted_holder_reconnects() {
         s.end_session_of(CLIENT, leader)?;
         s.wait_ms(5_000)?;
         s.stop(leader);
-        resist(s, 19_000, |s| has_ended(s, session))
+        resist(s, 19_000, |s| !s.has_session(session))
     });
 }
 

@@ -106,8 +106,7 @@ fn a_client_tries_a_partitioned_member_before_it_finds_a_healthy_one() {
     // Before and after that member has noticed the partition.
     for delay_ms in [10, 1_200] {
         scenario(&fault_free_plan(), "an abandoned handshake is dropped", Invariant(62), |s| {
-            let [leader, partitioned, healthy] = s.roles();
-            s.connect_to(leader)?;
+            let [leader, partitioned, healthy] = s.connect_to_leader()?;
             s.wait_ms(3_000)?;
             s.isolate(partitioned);
             s.wait_ms(delay_ms)?;
@@ -460,8 +459,7 @@ fn writes_wait_at_a_paused_leader() {
 #[test]
 fn a_leader_is_deposed_with_a_write_and_a_sync_of_one_xid() {
     scenario(&fault_free_plan(), "a deposed leader asks its syncs again", Invariant(5), |s| {
-        let [leader, follower, other] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, follower, other] = s.connect_to_leader()?;
         s.stop(other);
         s.wait_ms(200)?;
         s.block_one_way(leader, follower);

@@ -7,7 +7,7 @@
 use ringkeeper_history::Bounds;
 use ringkeeper_wire::base::{Acl, Id, Perms, open_acl};
 
-use super::script::{create, create_ephemeral, reconfig};
+use super::script::{create, create_ephemeral, reconfig, set};
 use super::*;
 use crate::disk::BitFlip;
 use crate::protocol::Op;
@@ -18,8 +18,7 @@ use crate::protocol::Op;
 #[test]
 fn a_multi_replaces_a_closed_znode_by_an_open_one() {
     scenario(&fault_free_plan(), "a multi has replaced the znode", Invariant(55), |s| {
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         s.snapshot(leader)?;
         s.request(create("/a", &[Acl { perms: Perms::WRITE, id: Id::new("world", "anyone") }]))?;
         s.request(Op::Multi(vec![Op::Delete { path: "/a".into(), version: -1 }, create("/a", &open_acl())]))?;
@@ -34,8 +33,7 @@ fn a_multi_replaces_a_closed_znode_by_an_open_one() {
 #[test]
 fn a_clock_goes_back_within_a_gap_of_the_history() {
     scenario(&fault_free_plan(), "a gap may hide the same time", Invariant(55), |s| {
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         s.snapshot(leader)?;
         for (clock_ms, value) in [(0, "early"), (2_000, "late"), (1_000, "back in time"), (3_000, "latest")] {
             s.members[leader].clock.wall_offset_ms = clock_ms;
@@ -54,8 +52,7 @@ fn a_clock_goes_back_within_a_gap_of_the_history() {
 fn a_backup_comes_from_a_member_that_knows_a_later_list_of_servers() {
     let plan = Plan { votes: vec![true, true, true, false], reconfigs: true, ..fault_free_plan() };
     scenario(&plan, "a backup has a later list", Invariant(54), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, follower] = s.connect_to_leader()?;
         s.request(create_ephemeral("/ephemeral"))?;
         s.wait_ms(100)?;
         s.stop(follower);
@@ -82,8 +79,7 @@ fn a_backup_comes_from_a_member_that_knows_a_later_list_of_servers() {
 #[test]
 fn a_member_keeps_its_past_when_it_gets_a_snapshot() {
     scenario(&snapshot_plan(), "the committed past is kept", Invariant(64), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [_, follower] = s.connect_to_leader()?;
         s.snapshot(follower)?;
         s.request(create("/old", &open_acl()))?;
         s.wait_ms(200)?;
@@ -96,23 +92,28 @@ fn a_member_keeps_its_past_when_it_gets_a_snapshot() {
     });
 }
 
+/// Stops the leader with two proposals that have no quorum, and lets the others replace it.
+fn depose_with_proposals(s: &mut Script, leader: usize) -> Step {
+    s.isolate(leader);
+    s.send_request(create("/never", &open_acl()));
+    s.send_request(set(&[7; 40_000])); // In another segment, so the journal cannot be rewound.
+    s.wait_ms(100)?;
+    s.stop(leader);
+    s.wait_ms(5_000)?;
+    s.heal();
+    Ok(())
+}
+
 /// A deposed leader replaces its journal to drop uncommitted proposals. Its history must keep the committed changes.
 /// Without the marked branch, invariant 64 fails (a synchronization does not shorten the history).
 #[test]
 fn a_deposed_leader_keeps_its_past_without_its_last_proposal() {
     scenario(&fault_free_plan(), "the committed past is kept", Invariant(64), |s| {
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         s.snapshot(leader)?;
         s.request(create("/old", &open_acl()))?;
         s.wait_ms(200)?;
-        s.isolate(leader);
-        s.send_request(create("/never", &open_acl()));
-        s.send_request(super::script::set(&[7; 40_000])); // In another segment, so the journal cannot be rewound.
-        s.wait_ms(100)?;
-        s.stop(leader);
-        s.wait_ms(5_000)?;
-        s.heal();
+        depose_with_proposals(s, leader)?;
         s.restart(leader)?;
         s.await_all_serving()?;
         s.check_history_queries()
@@ -126,8 +127,7 @@ fn a_deposed_leader_keeps_its_past_without_its_last_proposal() {
 #[ignore = "long"]
 fn a_power_failure_brings_back_a_purged_snapshot_without_its_segment() {
     scenario(&snapshot_plan(), "a snapshot without its segments is no base", Invariant(64), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [_, follower] = s.connect_to_leader()?;
         s.wait_ms(200)?;
         s.restart(follower)?;
         s.await_all_serving()?;
@@ -156,8 +156,7 @@ fn a_power_failure_brings_back_a_purged_snapshot_without_its_segment() {
 fn a_swept_segment_awaits_reuse_until_the_next_synchronization() {
     let plan = Plan { snapshots_only: true, segment_bytes: 128 << 10, ..fault_free_plan() };
     scenario(&plan, "a segment counts only in its own folder", Invariant(64), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [_, follower] = s.connect_to_leader()?;
         (0..10).try_for_each(|_| s.write(&[7; 30_000]))?;
         s.snapshot(follower)?;
         s.write(b"after the snapshot")?;
@@ -188,8 +187,7 @@ fn a_purge_deletes_a_damaged_snapshot_that_the_history_would_spare() {
         Invariant(55),
         |s| {
             s.past.purge_keeps_history_within = Some(Bounds::NONE);
-            let [leader] = s.roles();
-            s.connect_to(leader)?;
+            let [leader] = s.connect_to_leader()?;
             s.snapshot(leader)?;
             s.write(b"before the damaged snapshot")?;
             let newest = s.snapshot(leader)?;
@@ -211,8 +209,7 @@ fn a_full_disk_is_cleared_just_after_spared_snapshots_have_made_room() {
     let plan = Plan { retain_count: 1, filled_disks: true, ..fault_free_plan() };
     scenario(&plan, "a cleared disk may still seem full", Invariant(55), |s| {
         s.past.purge_keeps_history_within = Some(Bounds::NONE);
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         s.snapshot(leader)?;
         s.wait_ms(2_000)?;
         s.members[leader].disk_full_until = u64::MAX;
@@ -227,8 +224,7 @@ fn a_full_disk_is_cleared_just_after_spared_snapshots_have_made_room() {
 fn a_snapshot_arrives_just_after_a_full_disk_is_cleared() {
     let plan = Plan { snapshots_only: true, filled_disks: true, ..fault_free_plan() };
     must_pass(&plan, |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [_, follower] = s.connect_to_leader()?;
         s.snapshot(follower)?;
         s.write(b"old")?;
         s.wait_ms(200)?;
@@ -247,8 +243,7 @@ fn a_snapshot_arrives_just_after_a_full_disk_is_cleared() {
 #[test]
 fn a_restore_replaces_a_closed_znode_by_an_older_open_one() {
     scenario(&fault_free_plan(), "a restore may have replaced the znode", Invariant(55), |s| {
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         s.request(create("/a", &open_acl()))?;
         s.snapshot(leader)?;
         let backup = s.take_backup(leader).ok_or("the leader's state is not committed")?;
@@ -283,13 +278,7 @@ fn a_member_is_imported_twice_and_its_earlier_files_stay() {
             s.make_leader(follower)?;
             s.connect_to(follower)?;
             s.wait_ms(200)?;
-            s.isolate(follower);
-            s.send_request(create("/never", &open_acl()));
-            s.send_request(super::script::set(&[7; 40_000])); // In another segment, so the journal cannot be rewound.
-            s.wait_ms(100)?;
-            s.stop(follower);
-            s.wait_ms(5_000)?;
-            s.heal();
+            depose_with_proposals(s, follower)?;
             s.boot(follower)?;
             s.await_all_serving()?;
         }
@@ -304,8 +293,7 @@ fn a_member_is_imported_twice_and_its_earlier_files_stay() {
 #[ignore = "long"]
 fn an_abandoned_synchronization_leaves_a_link_to_a_segment_that_is_purged() {
     scenario(&snapshot_plan(), "a segment counts only in its own folder", Invariant(55), |s| {
-        let [leader, follower, other] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, follower, other] = s.connect_to_leader()?;
         s.write(b"old")?;
         s.wait_ms(200)?;
         s.restart(follower)?;

@@ -253,8 +253,7 @@ fn with_observers(count: usize) -> Plan {
 fn an_observer_reads_the_journal_more_slowly_than_it_grows() {
     let plan = Plan { disk_bytes: Some(3 << 20), segment_bytes: 128 << 10, snap_count: 50, ..with_observers(1) };
     scenario(&plan, "no learner keeps a full disk's journal", Invariant(75), |s| {
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         s.wait_ms(500)?;
         s.stop(3);
         write_in_background(s, leader, 100, 20)?;
@@ -289,8 +288,7 @@ fn writes_pile_up_for_an_observers_link() {
 fn writes_pile_up_for_a_follower_and_an_observer() {
     let plan = Plan { backlog_bytes_max: Some(100_000), ..with_observers(1) };
     scenario(&plan, "observers get the memory that followers leave", Invariant(75), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [_, follower] = s.connect_to_leader()?;
         s.wait_ms(500)?;
         [follower, 3].into_iter().for_each(|member| s.set_link_speed(member, 20, Some(20)));
         (0..80).try_for_each(|_| s.write(&[7; 2_000]))?;

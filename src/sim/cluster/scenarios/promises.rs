@@ -167,8 +167,7 @@ fn a_holder_dies_after_a_voter_was_added() {
         s.abandon_connection();
         s.wait_ms(8_000)?;
         s.pause_ms(0, 4_000);
-        let is_gone = |s: &Script| s.ground_truth.commits.model.sessions_at(i64::MAX).next().is_none();
-        s.within_ms_or_violate(8_000, 63, |s| s.until("the session expires", is_gone))
+        s.within_ms_or_violate(8_000, 63, |s| s.until("the session expires", |s| s.session_count() == 0))
     });
 }
 
@@ -205,7 +204,7 @@ fn a_holder_raises_its_timeout_at_a_leader_that_pauses() {
             s.restart(second)?;
         }
         s.wait_ms(39_000)?;
-        s.until_or_violate(&[49], "the session lives", |s| s.ground_truth.commits.model.session(session).is_some())
+        s.until_or_violate(&[49], "the session lives", |s| s.has_session(session))
     };
     assert_no_violation(run_script(1, &fault_free_plan(), &|s| story(s, false, false)));
     for snapshots in [false, true] {
@@ -308,9 +307,7 @@ fn a_client_returns_after_a_minute_without_a_quorum() {
                 s.wait_ms(1_000)?;
                 s.restart(s.roles::<1>()[0])?;
                 s.wait_ms(7_000)?;
-                s.until_or_violate(&[19], "the session lives", |s| {
-                    s.ground_truth.commits.model.session(session).is_some()
-                })
+                s.until_or_violate(&[19], "the session lives", |s| s.has_session(session))
             },
         );
     }

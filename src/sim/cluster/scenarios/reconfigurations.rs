@@ -128,8 +128,7 @@ fn the_first_tls_port_is_requested_beside_an_older_member() {
 #[test]
 fn an_upgraded_member_changes_a_list_with_tls_ports() {
     scenario(&plan_of(4), "a list gets its TLS ports back", Invariant(36), |s| {
-        let [leader, upgraded, older, other] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, upgraded, older, other] = s.connect_to_leader()?;
         add_tls_port(s, leader)?;
         s.stop(upgraded);
         let lists = s.members[upgraded].epochs.lists.as_mut().expect("the reconfig has stored them");

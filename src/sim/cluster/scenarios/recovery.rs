@@ -9,8 +9,7 @@ use crate::run::Invariant;
 #[test]
 fn a_recovery_keeps_the_writes_that_only_the_backup_has() {
     scenario(&fault_free_plan(), "a recovery uses a newer backup", Invariant(81), |s| {
-        let [leader, survivor, _] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, survivor, _] = s.connect_to_leader()?;
         s.request(create("/common", &open_acl()))?;
         s.wait_ms(500)?;
         s.stop(survivor);

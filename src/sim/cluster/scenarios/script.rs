@@ -311,6 +311,16 @@ impl Script {
 
 // The client.
 impl Script {
+    /// Whether the session is open in the committed state.
+    pub(super) fn has_session(&self, session: i64) -> bool {
+        self.ground_truth.commits.model.session(session).is_some()
+    }
+
+    /// The number of sessions that are open in the committed state.
+    pub(super) fn session_count(&self) -> usize {
+        self.ground_truth.commits.model.sessions_at(i64::MAX).count()
+    }
+
     /// Loses all further bytes of the connection, and its close.
     pub(super) fn black_hole_connection(&mut self) {
         if let Some(connection) = self.clients[CLIENT].link.and_then(|id| self.connections.get_mut(&id)) {
@@ -339,6 +349,13 @@ impl Script {
     /// Connects with the longest timeout.
     pub(super) fn connect_to(&mut self, member: usize) -> Step {
         self.connect_with_timeout(member, 20 * self.plan.tick_ms)
+    }
+
+    /// Connects to the leader. Returns the [`Script::roles`] from before that.
+    pub(super) fn connect_to_leader<const N: usize>(&mut self) -> Step<[usize; N]> {
+        let roles: [usize; N] = self.roles();
+        self.connect_to(roles[0])?;
+        Ok(roles)
     }
 
     /// Sends a request, and does not wait.

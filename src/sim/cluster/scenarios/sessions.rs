@@ -67,8 +67,7 @@ fn a_follower_without_a_link_holds_its_clients_through_a_planned_epoch() {
 #[test]
 fn the_operator_ends_a_session_that_has_just_ended() {
     scenario(&fault_free_plan(), "the operator comes too late", Invariant(20), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, follower] = s.connect_to_leader()?;
         s.wait_ms(100)?;
         s.block_one_way(follower, leader);
         s.end_session_of(CLIENT, follower)?;
@@ -179,8 +178,7 @@ fn a_local_session_reconnects_while_its_write_waits_for_the_disks() {
 fn a_restore_begins_while_a_local_session_reconnects() {
     let plan = Plan { local_sessions: true, ..fault_free_plan() };
     scenario(&plan, "no grant leaves during a restore", Invariant(33), |s| {
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         s.write(b"in the backup")?;
         s.snapshot(leader)?;
         let backup = s.take_backup(leader).ok_or("the leader's state is not committed")?;
@@ -239,9 +237,7 @@ fn a_client_pings_and_leaves_its_replies_unread() {
                 s.wait_ms(1_000)?;
                 s.send_request(Op::Ping);
             }
-            s.until_or_violate(&[19], "the session lives", |s| {
-                s.ground_truth.commits.model.session(session).is_some()
-            })?;
+            s.until_or_violate(&[19], "the session lives", |s| s.has_session(session))?;
             // A whole window at a time: otherwise the simulated network splits these megabytes into ever smaller
             // pieces.
             s.within_ms_or_violate(3_000, 19, |s| {
@@ -428,10 +424,9 @@ fn many_sessions_of_a_standalone_server_expire_together() {
             s.disconnect_client(CLIENT);
             s.clients[CLIENT].forget_session();
         }
-        let live_count = |s: &Script| s.ground_truth.commits.model.sessions_at(i64::MAX).count();
-        assert_eq!(live_count(s), 100);
+        assert_eq!(s.session_count(), 100);
         s.wait_ms(6_000)?;
-        assert_eq!(live_count(s), 0);
+        assert_eq!(s.session_count(), 0);
         Ok(())
     });
 }

@@ -34,8 +34,7 @@ fn a_follower_lacks_several_chunks_of_transactions_while_writes_go_on() {
             Invariant(violated_without_mark),
             |s| {
                 s.make_leader(2)?; // With this plan, member 2 processes only a few items per step.
-                let [leader, follower] = s.roles();
-                s.connect_to(leader)?;
+                let [_, follower] = s.connect_to_leader()?;
                 s.write(b"before")?;
                 s.wait_ms(50)?;
                 s.stop(follower);
