@@ -4,7 +4,7 @@ use ringkeeper_state::journal::starts_after;
 use ringkeeper_state::room::Level;
 use ringkeeper_wire::base::{Epoch, Zxid};
 
-use super::script::{CLIENT, FOREVER_MS, reconfig, set};
+use super::script::{CLIENT, FOREVER_MS, reconfig, require, set};
 use super::*;
 use crate::cluster::file_faults::Target;
 use crate::disk::BitFlip;
@@ -96,9 +96,7 @@ fn a_snapshot_comes_due_on_a_damaged_member() {
         let written = s.summary.snapshots;
         s.ask_for_snapshot(follower)?;
         s.wait_ms(1_000)?;
-        if s.summary.snapshots > written {
-            return Err(violation!([35], "an empty tree takes the place of the damaged files"));
-        }
+        require(s.summary.snapshots <= written, 35, "no empty tree takes the place of the damaged files")?;
         s.heal();
         s.must_converge()
     });
@@ -133,9 +131,7 @@ fn a_restore_is_cancelled_after_the_data_was_set_aside() {
         s.restart(first)?;
         s.restart(second)?;
         s.wait_ms(8_000)?;
-        if s.members[leader].file_faults.kept.has_unused_copy {
-            return Err(violation!([35], "the restore has left a second copy of the data"));
-        }
+        require(!s.members[leader].file_faults.kept.has_unused_copy, 35, "the restore leaves no second copy")?;
         s.must_converge()
     });
 }
@@ -400,9 +396,7 @@ fn use_disk_space(s: &mut Script, mut bytes: u64, wait_ms_max: u64) -> Step {
             s.until("the write is answered", |s| s.clients[CLIENT].pending.is_empty() || !all_serve(s))
         })?;
         s.wait_ms(20)?;
-        if !all_serve(s) {
-            return Err(violation!([62], "a member has left the quorum, although it had old files to delete"));
-        }
+        require(all_serve(s), 62, "a member with old files to delete stays in the quorum")?;
         bytes = bytes.saturating_sub(free.saturating_sub(s.free_space(leader).volumes[0].free));
     }
     Ok(())

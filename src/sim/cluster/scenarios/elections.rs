@@ -2,7 +2,7 @@
 
 use ringkeeper_wire::base::{Epoch, Zxid};
 
-use super::script::{CLIENT, FOREVER_MS, add_voter, reconfig, set};
+use super::script::{CLIENT, FOREVER_MS, add_voter, reconfig, require, set};
 use super::*;
 use crate::client::ClientState;
 use crate::cluster::lasting_faults::LastingFault;
@@ -32,9 +32,7 @@ fn a_candidate_sends_and_receives_nothing() {
         // connections.
         s.inject_lasting_fault(2, RECEIVES_NOTHING);
         s.wait_ms(2_000)?;
-        if s.epoch() == epoch {
-            return Err(violation!([40], "the member that receives nothing is elected a second time"));
-        }
+        require(s.epoch() != epoch, 40, "the member that receives nothing is not elected again")?;
         s.must_commit_without(&[(2, RECEIVES_NOTHING)])
     });
 }
@@ -152,9 +150,7 @@ fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
         s.inject_lasting_fault(master, fault);
         // The attempt to dial the cut master costs about a second, which the usual limit of a failover may still allow.
         s.wait_ms(2_400)?;
-        if s.epoch() == epoch {
-            return Err(violation!([40], "the next epoch has not begun"));
-        }
+        require(s.epoch() != epoch, 40, "the next epoch has begun")?;
         s.must_commit_without(&[(master, fault)])
     });
 }

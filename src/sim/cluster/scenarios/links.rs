@@ -3,11 +3,10 @@
 
 use ringkeeper_wire::base::{Acl, Id, Perms};
 
-use super::script::{CLIENT, set};
+use super::script::{CLIENT, require, set};
 use super::*;
 use crate::client::ClientState;
 use crate::cluster::lasting_faults::{LastingFault, WRITER};
-use crate::failure::violation;
 use crate::protocol::Op;
 
 const VALUE: [u8; 4_000] = [7; 4_000];
@@ -15,11 +14,6 @@ const VALUE: [u8; 4_000] = [7; 4_000];
 /// The default plan, with larger journal segments and a 4 MiB queue per learner.
 pub(super) fn large_buffer_plan() -> Plan {
     Plan { segment_bytes: 4 << 20, backlog_bytes_max: Some(4 << 20), ..fault_free_plan() }
-}
-
-/// Reports a violation of `invariant` unless `condition`. `what` describes the expectation.
-pub(super) fn require(condition: bool, invariant: u8, what: &str) -> Step {
-    if condition { Ok(()) } else { Err(violation!([invariant], "expected that {what}")) }
 }
 
 /// Sends `count` writes of 4 kB from client 0, one every `pause_ms`. Connects that client to `member` if necessary.

@@ -3,9 +3,9 @@
 use ringkeeper_machines::replica::PeerPort;
 
 use super::links::{
-    fill_tree, large_buffer_plan, must_answer_pings_for_seconds, observer_master_plan, require, write_in_background,
+    fill_tree, large_buffer_plan, must_answer_pings_for_seconds, observer_master_plan, write_in_background,
 };
-use super::script::{CLIENT, FOREVER_MS, set};
+use super::script::{CLIENT, FOREVER_MS, require, set};
 use super::*;
 use crate::client::ClientState;
 use crate::protocol::Op;

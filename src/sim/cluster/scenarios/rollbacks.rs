@@ -2,10 +2,9 @@
 
 use ringkeeper_wire::base::{Zxid, open_acl};
 
-use super::script::{Script, Step, create, create_ephemeral, set};
+use super::script::{Script, Step, create, create_ephemeral, require, set};
 use super::{fault_free_plan, must_pass, scenario, snapshot_plan};
 use crate::cluster::rollbacks::LostWrites;
-use crate::failure::violation;
 use crate::protocol::Op;
 use crate::run::Invariant;
 
@@ -114,9 +113,7 @@ fn must_report(s: &mut Script, intact: usize, last: Zxid) -> Step {
 
 fn must_report_with_unchanged_log(s: &mut Script, intact: usize, last: Zxid) -> Step {
     must_report(s, intact, last)?;
-    if s.members[intact].durable != last.0 {
-        return Err(violation!([80], "the member has logged another lineage over its own"));
-    }
+    require(s.members[intact].durable == last.0, 80, "the member logs no other lineage over its own")?;
     rejoin(s, intact)?;
     must_serve_again(s, intact)
 }
@@ -128,9 +125,7 @@ fn rejoin(s: &mut Script, intact: usize) -> Step {
 /// The member must catch up, and then be an ordinary member, also after a restart.
 fn must_serve_again(s: &mut Script, intact: usize) -> Step {
     s.await_all_serving()?;
-    if s.has_lost_writes(intact) {
-        return Err(violation!([80], "the member serves its own lineage"));
-    }
+    require(!s.has_lost_writes(intact), 80, "the member no longer serves its own lineage")?;
     s.restart(intact)?;
     s.await_all_serving()?;
     s.make_leader(intact)?;

@@ -3,8 +3,7 @@
 //! A `sync` on the leader must take one round trip (invariant 71). So must a write or a `sync` through a
 //! follower. The other members must have committed a write before its client can reach them.
 
-use super::links::require;
-use super::script::{CLIENT, read, set};
+use super::script::{CLIENT, read, require, set};
 use super::*;
 use crate::client::ClientState;
 use crate::protocol::Op;

@@ -58,6 +58,11 @@ pub(super) fn add_voter(member: usize, quorum_port: u16) -> Op {
     reconfig(line, "")
 }
 
+/// Reports a violation of `invariant` unless `condition`. `what` describes the expectation.
+pub(super) fn require(condition: bool, invariant: u8, what: &str) -> Step {
+    if condition { Ok(()) } else { Err(violation!([invariant], "expected that {what}")) }
+}
+
 // Time.
 impl Script {
     pub(super) fn wait_ms(&mut self, ms: u64) -> Step {
