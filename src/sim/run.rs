@@ -19,6 +19,7 @@ pub struct Violation {
     pub seed: u64,
     /// The number of simulated events up to the violation.
     pub step: u64,
+    /// The invariants that the failed check cites. A panic cites none.
     pub invariants: Vec<Invariant>,
     pub what: String,
     pub trace: Vec<String>,
@@ -27,13 +28,6 @@ pub struct Violation {
 /// An invariant, by its number in `invariants.md`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Invariant(pub u8);
-
-impl Violation {
-    /// The invariants that the failed check cites. A panic cites none.
-    pub fn invariants(&self) -> Vec<Invariant> {
-        self.invariants.clone()
-    }
-}
 
 impl std::fmt::Display for Violation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

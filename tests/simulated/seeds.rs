@@ -103,7 +103,7 @@ pub(crate) fn are_repeatable(simulate: Simulate) {
 pub(crate) fn notice(simulate: Simulate, sabotage: Sabotage, by: &[u8]) {
     let mut others = Vec::new();
     for violation in (1..=500).filter_map(|seed| simulate(seed, Some(sabotage)).err()) {
-        if by.iter().any(|number| violation.invariants().contains(&Invariant(*number))) {
+        if by.iter().any(|number| violation.invariants.contains(&Invariant(*number))) {
             return;
         }
         others.push(violation.what);
@@ -126,6 +126,6 @@ pub(crate) fn notice_ignored_access_rules(simulate: Simulate) {
         let mut seeds_with_rules = (3..200).step_by(7);
         let violation = seeds_with_rules.find_map(|seed| marks::record(Some(branch), || simulate(seed, None)).0.err());
         let violation = violation.unwrap_or_else(|| panic!("no seed needs the branch {branch:?}"));
-        assert!(violation.invariants().contains(&Invariant(invariant)), "{violation}");
+        assert!(violation.invariants.contains(&Invariant(invariant)), "{violation}");
     }
 }

@@ -134,7 +134,7 @@ fn scenario(
             panic!("seed {seed}: the script breaks nothing without its branch");
         };
         assert!(
-            violation.invariants().contains(&violated_without_mark),
+            violation.invariants.contains(&violated_without_mark),
             "seed {seed}: without its branch: {}",
             violation.what
         );
