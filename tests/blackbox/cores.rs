@@ -1,7 +1,6 @@
 //! Black box: more executors than CPUs, and clients of very different appetite on one of them.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
@@ -74,10 +73,7 @@ fn a_crowd_that_leaves_together_is_shown_out_one_by_one() {
     let server = Server::start("crowd", "ringkeeper.shards=1\nmaxClientCnxns=0");
     let mut stays = Raw::connect(server.address());
     let mut crowd: Vec<Raw> = (0..CROWD).map(|_| Raw::connect(server.address())).collect();
-    let close = wire::frame(|w| {
-        w.i32(1);
-        w.i32(OpCode::CloseSession.code());
-    });
+    let close = wire::request(1, OpCode::CloseSession, |_| ());
     crowd.iter_mut().for_each(|one| one.send(&close));
     stays.send(&get_data(7));
     assert_eq!(stays.reply()[..4], 7i32.to_be_bytes());
@@ -88,9 +84,7 @@ fn a_crowd_that_leaves_together_is_shown_out_one_by_one() {
     }
     stays.send(&get_data(8));
     assert_eq!(stays.reply()[..4], 8i32.to_be_bytes());
-    let (mut word, mut told) = (TcpStream::connect(server.address()).unwrap(), String::new());
-    word.write_all(b"srvr").unwrap();
-    word.read_to_string(&mut told).unwrap();
+    let told = server.word("srvr");
     assert!(told.contains("\nConnections: 2\n"), "who stays and who asks, and nobody else: {told}");
 }
 

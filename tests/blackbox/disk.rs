@@ -19,7 +19,7 @@ use ringkeeper_wire::base::ErrorCode;
 use ringkeeper_wire::codec::opcode::OpCode;
 use rustix::process::Signal;
 use support::{OPEN, Server, TIMEOUT, scratch};
-use wire::Raw;
+use wire::{Raw, create, error_of};
 
 /// Why a test was not run.
 struct NotRun(String);
@@ -273,21 +273,6 @@ fn patient(server: &Server) -> Raw {
     raw
 }
 
-fn create(xid: i32, path: &str) -> Vec<u8> {
-    wire::frame(|w| {
-        w.i32(xid);
-        w.i32(OpCode::Create.code());
-        w.string(path);
-        w.buffer(Some(b""));
-        w.acl(&ringkeeper_wire::base::open_acl());
-        w.i32(0);
-    })
-}
-
-fn error_of(reply: &[u8]) -> i32 {
-    i32::from_be_bytes(reply[12..16].try_into().unwrap())
-}
-
 /// One executor for everything, and a single writer in a quiet moment.
 fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> {
     let disk = Disk::new("hangs")?;
@@ -297,12 +282,12 @@ fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> 
     std::fs::remove_file(mount.0.join("ringkeeper/lock")).unwrap();
     for round in 0..2 {
         let (frozen, name) = (Frozen::new(&mount)?, format!("/n{round}"));
-        writer.send(&create(round + 1, &name));
+        writer.send(&create(round + 1, &name, 0));
         for xid in 1..20 {
             std::thread::sleep(Duration::from_millis(20));
             reader.send(&wire::read(xid, OpCode::Exists, &name));
             assert_eq!(error_of(&reader.reply()), ErrorCode::NoNode.code());
-            reader.send(&wire::frame(|w| [-2, OpCode::Ping.code()].into_iter().for_each(|it| w.i32(it))));
+            reader.send(&wire::request(-2, OpCode::Ping, |_| ()));
             assert_eq!(error_of(&reader.reply()), 0);
         }
         assert!(server.word("srvr").contains("Mode: standalone") && server.word("mntr").contains("zk_uptime"));
@@ -346,7 +331,7 @@ fn a_killed_server_keeps_its_directory_until_its_write_is_over() -> Result<(), N
     let mut writer = patient(&server);
     std::fs::remove_file(mount.0.join("ringkeeper/lock")).unwrap();
     let frozen = Frozen::new(&mount)?;
-    writer.send(&create(1, "/under-way"));
+    writer.send(&create(1, "/under-way", 0));
     let is_writing = || {
         let threads = std::fs::read_dir(format!("/proc/{}/task", server.child.id())).unwrap().flatten();
         threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat"))).any(|it| it.contains("(journal) D"))

@@ -71,10 +71,7 @@ async fn epoll_makes_no_call_of_io_uring() {
 #[test]
 #[ignore = "long"]
 fn a_pause_of_the_server_ends_no_session() {
-    let ping = wire::frame(|w| {
-        w.i32(-2);
-        w.i32(OpCode::Ping.code());
-    });
+    let ping = wire::request(-2, OpCode::Ping, |_| ());
     // The clients must come within one timeout, so they do not wait for the disk.
     let timeout_s = figure(1, 5);
     let pause = |engine: &str| {

@@ -14,7 +14,7 @@ use ringkeeper_wire::codec::reply::{multi_end, multi_header};
 use rustix::process::Signal;
 
 use crate::support::{Server, TIMEOUT, figure, skip, until};
-use crate::wire::{Raw, frame, read};
+use crate::wire::{Raw, read, request};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");
 const SETTINGS: &str = "4lw.commands.whitelist=*\nmaxClientCnxns=0\nringkeeper.shards=2\nringkeeper.pin=false";
@@ -26,11 +26,7 @@ fn number_at(reply: &[u8], at: usize) -> i32 {
 
 /// Returns the reply's error; of a multi, that of the operation which has failed.
 fn ask(client: &mut Raw, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> i32 {
-    client.send(&frame(|w| {
-        w.i32(1);
-        w.i32(op.code());
-        body(w);
-    }));
+    client.send(&request(1, op, body));
     let reply = client.reply();
     if op == OpCode::Multi && number_at(&reply, 16) == -1 {
         return reply[16..].chunks_exact(13).map(|slot| number_at(slot, 9)).find(|code| *code != 0).unwrap();

@@ -15,7 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
 
 use crate::support::{self, Server, free_port};
-use crate::wire;
+use crate::wire::{self, error_of, reply};
 
 fn certificates() -> String {
     format!("{}/tests/certificates", env!("CARGO_MANIFEST_DIR"))
@@ -62,19 +62,6 @@ fn connect_offering(port: u16, folder: &Path, name: &str, kx_groups: Vec<&'stati
     StreamOwned::new(tls, socket)
 }
 
-fn reply(link: &mut impl Read) -> Vec<u8> {
-    let mut length = [0; 4];
-    link.read_exact(&mut length).unwrap();
-    let mut body = vec![0; u32::from_be_bytes(length) as usize];
-    link.read_exact(&mut body).unwrap();
-    body
-}
-
-/// The error of a reply.
-fn error(body: &[u8]) -> i32 {
-    i32::from_be_bytes(body[12..16].try_into().unwrap())
-}
-
 fn ask(link: &mut (impl Read + Write), request: &[u8]) -> Vec<u8> {
     link.write_all(request).unwrap();
     reply(link)
@@ -89,9 +76,7 @@ fn word(mut link: impl Read + Write, word: &str) -> String {
 }
 
 fn create(path: &str, data: &[u8], scheme: &str, id: &str) -> Vec<u8> {
-    wire::frame(|w| {
-        w.i32(1);
-        w.i32(OpCode::Create.code());
+    wire::request(1, OpCode::Create, |w| {
         w.string(path);
         w.buffer(Some(data));
         w.i32(1);
@@ -117,19 +102,19 @@ fn a_certificate_opens_what_its_owner_has_closed() {
     let mut owner = connect(port, "client.pem");
     ask(&mut owner, &wire::handshake());
     let data = vec![7; 300_000];
-    assert_eq!(error(&ask(&mut owner, &create("/mine", &data, "auth", ""))), 0);
+    assert_eq!(error_of(&ask(&mut owner, &create("/mine", &data, "auth", ""))), 0);
     let found = ask(&mut owner, &wire::read(2, OpCode::GetData, "/mine"));
     assert_eq!(found[20..20 + data.len()], data[..]);
     let mut other = connect(port, "rsa.pem");
     ask(&mut other, &wire::handshake());
-    assert_eq!(error(&ask(&mut other, &wire::read(2, OpCode::GetData, "/mine"))), -102);
+    assert_eq!(error_of(&ask(&mut other, &wire::read(2, OpCode::GetData, "/mine"))), -102);
     let by_name = create("/theirs", b"", "x509", "CN=rsa,O=Tests");
-    assert_eq!(error(&ask(&mut owner, &by_name)), 0);
-    assert_eq!(error(&ask(&mut other, &wire::read(3, OpCode::GetData, "/theirs"))), 0);
-    assert_eq!(error(&ask(&mut owner, &wire::read(3, OpCode::GetData, "/theirs"))), -102);
+    assert_eq!(error_of(&ask(&mut owner, &by_name)), 0);
+    assert_eq!(error_of(&ask(&mut other, &wire::read(3, OpCode::GetData, "/theirs"))), 0);
+    assert_eq!(error_of(&ask(&mut owner, &wire::read(3, OpCode::GetData, "/theirs"))), -102);
     let mut plain = wire::Raw::connect(("127.0.0.1", server.port));
     plain.send(&wire::read(2, OpCode::GetData, "/mine"));
-    assert_eq!(error(&plain.reply()), -102);
+    assert_eq!(error_of(&plain.reply()), -102);
 }
 
 #[test]
@@ -211,7 +196,7 @@ fn new_certificates_are_served_without_a_restart_and_bad_ones_are_not() {
     wait_for(&server, "the trust store has: CN=client,O=Tests");
     assert!(word(connect(port, "stranger.pem"), "srvr").contains("Mode"));
     word_fails(connect(port, "client.pem"));
-    assert_eq!(error(&ask(&mut client, &wire::read(2, OpCode::Exists, "/"))), 0, "who is there stays");
+    assert_eq!(error_of(&ask(&mut client, &wire::read(2, OpCode::Exists, "/"))), 0, "who is there stays");
     std::fs::remove_dir_all(folder).unwrap();
 }
 
@@ -302,8 +287,8 @@ fn a_new_ensemble_gets_its_keys_with_one_command() {
     let server = Server::start("cert", &format!("{settings}4lw.commands.whitelist=*\n"));
     let mut ann = connect_with(port, &folder, "ann.pem");
     ask(&mut ann, &wire::handshake());
-    assert_eq!(error(&ask(&mut ann, &create("/hers", b"", "x509", "CN=ann"))), 0);
-    assert_eq!(error(&ask(&mut ann, &wire::read(2, OpCode::GetData, "/hers"))), 0);
+    assert_eq!(error_of(&ask(&mut ann, &create("/hers", b"", "x509", "CN=ann"))), 0);
+    assert_eq!(error_of(&ask(&mut ann, &wire::read(2, OpCode::GetData, "/hers"))), 0);
     word_fails(connect_with(port, Path::new(&certificates()), "client.pem"));
 
     let (is_made, refusal) = cert(&["localhost"]);

@@ -4,11 +4,10 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::thread;
 
-use ringkeeper_wire::codec::Writer;
 use ringkeeper_wire::codec::opcode::OpCode;
 
 use crate::support::Server;
-use crate::wire::{self, Raw};
+use crate::wire::{self, Raw, create, error_of};
 use ringkeeper_wire::tier::cases;
 
 /// Reads by other connections, of which none may be old.
@@ -28,28 +27,8 @@ struct Acknowledged {
     ended: AtomicI64,
 }
 
-fn create(xid: i32, path: &str, flags: i32) -> Vec<u8> {
-    wire::frame(|w| {
-        w.i32(xid);
-        w.i32(OpCode::Create.code());
-        w.string(path);
-        w.buffer(Some(b""));
-        open_acl(w);
-        w.i32(flags);
-    })
-}
-
-fn open_acl(w: &mut Writer<'_>) {
-    w.i32(1);
-    w.i32(31);
-    w.string("world");
-    w.string("anyone");
-}
-
 fn write(xid: i32, op: OpCode, path: &str, data: Option<&[u8]>) -> Vec<u8> {
-    wire::frame(|w| {
-        w.i32(xid);
-        w.i32(op.code());
+    wire::request(xid, op, |w| {
         w.string(path);
         if let Some(data) = data {
             w.buffer(Some(data));
@@ -60,7 +39,7 @@ fn write(xid: i32, op: OpCode, path: &str, data: Option<&[u8]>) -> Vec<u8> {
 
 /// The error code of a reply, and what follows it.
 fn opened(reply: &[u8]) -> (i32, &[u8]) {
-    (i32::from_be_bytes(reply[12..16].try_into().unwrap()), &reply[16..])
+    (error_of(reply), &reply[16..])
 }
 
 fn ask(raw: &mut Raw, frame: &[u8]) {
@@ -84,10 +63,7 @@ fn write_on(server: &Server, told: &Acknowledged, left: &AtomicI64) {
         if round % 8 == 0 {
             let mut visitor = Raw::connect(server.address());
             ask(&mut visitor, &create(1, &format!("/session-{}", round / 8), 1));
-            visitor.send(&wire::frame(|w| {
-                w.i32(2);
-                w.i32(OpCode::CloseSession.code());
-            }));
+            visitor.send(&wire::request(2, OpCode::CloseSession, |_| ()));
             visitor.reply();
             told.ended.store(round / 8, SeqCst);
         }

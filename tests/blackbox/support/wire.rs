@@ -6,6 +6,7 @@
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 
+use ringkeeper_wire::base::open_acl;
 use ringkeeper_wire::codec::Writer;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::framed;
@@ -28,14 +29,43 @@ pub(crate) fn handshake() -> Vec<u8> {
     })
 }
 
-/// A read of a path, without a watch.
-pub(crate) fn read(xid: i32, op: OpCode, path: &str) -> Vec<u8> {
+pub(crate) fn request(xid: i32, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     frame(|w| {
         w.i32(xid);
         w.i32(op.code());
+        body(w);
+    })
+}
+
+/// Creates an empty znode that is open to all.
+pub(crate) fn create(xid: i32, path: &str, flags: i32) -> Vec<u8> {
+    request(xid, OpCode::Create, |w| {
+        w.string(path);
+        w.buffer(Some(b""));
+        w.acl(&open_acl());
+        w.i32(flags);
+    })
+}
+
+/// A read of a path, without a watch.
+pub(crate) fn read(xid: i32, op: OpCode, path: &str) -> Vec<u8> {
+    request(xid, op, |w| {
         w.string(path);
         w.bool(false);
     })
+}
+
+/// The next reply, without its length.
+pub(crate) fn reply(link: &mut impl Read) -> Vec<u8> {
+    let mut length = [0; 4];
+    link.read_exact(&mut length).unwrap();
+    let mut body = vec![0; u32::from_be_bytes(length) as usize];
+    link.read_exact(&mut body).unwrap();
+    body
+}
+
+pub(crate) fn error_of(reply: &[u8]) -> i32 {
+    i32::from_be_bytes(reply[12..16].try_into().unwrap())
 }
 
 /// A connection with a session of its own that sends and receives just what it is told to, when it is told to.
@@ -54,12 +84,7 @@ impl Raw {
         self.0.write_all(frames).unwrap();
     }
 
-    /// The next reply, without its length.
     pub(crate) fn reply(&mut self) -> Vec<u8> {
-        let mut length = [0; 4];
-        self.0.read_exact(&mut length).unwrap();
-        let mut body = vec![0; u32::from_be_bytes(length) as usize];
-        self.0.read_exact(&mut body).unwrap();
-        body
+        reply(&mut self.0)
     }
 }
