@@ -204,8 +204,7 @@ fn a_full_disk_holds_writes_back_and_loses_nothing() -> Result<(), NotRun> {
         assert!(told.contains("free some space") && told.contains("dataLogDir"), "what to do, and where: {log}");
 
         // The tree has filled the disk, so a start finds nothing to delete.
-        server.signal(Signal::KILL);
-        server.child.wait().unwrap();
+        server.kill();
         server.launch();
         run("mount", &["-o", "remount,size=160m", path(&disk.0)]).expect("a mount of ours can grow");
         server.wait_until_listening();
@@ -241,10 +240,8 @@ fn a_file_system_without_direct_io_is_used_all_the_same() -> Result<(), NotRun> 
             client.create(&format!("/full-{number}"), &value(number), OPEN).await.expect("a write is taken");
         }
         assert_eq!(said(&server.log()), 1, "once, not for every segment: {}", server.log());
-        server.signal(Signal::KILL);
-        server.child.wait().unwrap();
-        server.launch();
-        server.wait_until_listening();
+        server.kill();
+        server.start_again();
         all_there(&server, &(0..200).collect::<Vec<_>>()).await;
     });
     assert_eq!(said(&server.log()), 2, "{}", server.log());
@@ -299,11 +296,7 @@ fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> 
         // The kernel keeps the process, with its sockets, while one of its threads waits for the disk.
         server.signal(Signal::TERM);
         assert_eq!(writer.0.read(&mut [0]).ok(), Some(0), "the connection is closed, the write is not answered");
-        let deadline = Instant::now() + TIMEOUT;
-        while !server.log().contains("RK1304") {
-            assert!(Instant::now() < deadline, "{}", server.log());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        server.wait_for_log("RK1304");
         no_other_server_gets(&mount.0);
         drop(frozen);
         assert_eq!(server.wait_for_end(TIMEOUT).code(), Some(1));
@@ -345,7 +338,6 @@ fn a_killed_server_keeps_its_directory_until_its_write_is_over() -> Result<(), N
     no_other_server_gets(&mount.0);
     drop(frozen);
     server.wait_for_end(TIMEOUT);
-    server.launch();
-    server.wait_until_listening();
+    server.start_again();
     Ok(())
 }

@@ -100,7 +100,7 @@ impl Group {
 
     /// Kills the server, and starts it in this group.
     fn restart(&self, server: &mut Server) -> Raw {
-        stop(server);
+        server.kill();
         server.launch_behind(self.command());
         session(server)
     }
@@ -111,11 +111,6 @@ impl Drop for Group {
         let _ = fs::remove_dir(self.0.join("server"));
         let _ = fs::remove_dir(&self.0);
     }
-}
-
-fn stop(server: &mut Server) {
-    server.child.kill().unwrap();
-    server.child.wait().unwrap();
 }
 
 fn session(server: &mut Server) -> Raw {
@@ -174,7 +169,7 @@ fn however_a_tree_grows_in_a_control_group_it_ends_in_a_refusal_and_starts_again
         let mut client = group.restart(&mut server);
         assert_eq!(metric(&server, "tree_memory"), weight, "{way}");
         assert_eq!([set(&mut client, "/first", 1000), delete(&mut client, "/first")], [0, 0], "{way}");
-        stop(&mut server);
+        server.kill();
         fs::remove_dir_all(&data).unwrap();
     }
 }
@@ -190,7 +185,7 @@ fn a_tree_above_its_limit_is_loaded_and_served_and_the_limit_is_reloaded() {
     until("the log warns", || server.log().contains("RK2401") && server.log().contains("RK2402"));
     assert!(!server.log().contains("RK2403"));
 
-    stop(&mut server);
+    server.kill();
     configure("treeMemoryMb=4", "treeMemoryMb=1\nringkeeper.treeFullError=QuotaExceeded");
     server.launch();
     let mut client = session(&mut server);

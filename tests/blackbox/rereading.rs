@@ -51,9 +51,9 @@ async fn a_member_answers_while_it_waits_for_the_state_before_a_truncation() {
         let journal = dirs.segments().ok()?.into_iter().filter_map(|it| fs::read(dirs.segment_path(it)).ok());
         journal.into_iter().find(|bytes| bytes.windows(LOST.len()).any(|it| it == LOST.as_bytes()))
     });
-    others.iter_mut().for_each(|(other, _)| _ = other.child.kill().and_then(|()| other.child.wait()).unwrap());
+    others.iter_mut().for_each(|(other, _)| other.kill());
     // Only after a restart can a member not undo a proposal in memory.
-    old.child.kill().and_then(|()| old.child.wait()).unwrap();
+    old.kill();
     old.launch();
     wait_for("it has read its disk", || shows(*admin, "looking_count 1").then_some(()));
     old.signal(Signal::STOP);
@@ -72,7 +72,7 @@ async fn a_member_answers_while_it_waits_for_the_state_before_a_truncation() {
     assert!(unanswered.await.is_err());
     assert_eq!(old.client().await.check_stat(LOST).await.unwrap(), None);
     for (mut server, _) in members {
-        server.child.kill().and_then(|()| server.child.wait()).unwrap();
+        server.kill();
         fs::remove_dir_all(&server.data).unwrap();
     }
 }

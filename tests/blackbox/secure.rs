@@ -87,14 +87,6 @@ fn create(path: &str, data: &[u8], scheme: &str, id: &str) -> Vec<u8> {
     })
 }
 
-fn wait_for(server: &Server, text: &str) {
-    let deadline = Instant::now() + support::TIMEOUT;
-    while !server.log().contains(text) {
-        assert!(Instant::now() < deadline, "no {text:?} in {}", server.log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 #[test]
 fn a_certificate_opens_what_its_owner_has_closed() {
     let port = free_port();
@@ -141,7 +133,7 @@ fn words_are_answered_at_both_ports_and_tell_of_their_own_clients() {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
-    wait_for(&server, "not signed by a trusted CA");
+    server.wait_for_log("not signed by a trusted CA");
 }
 
 /// This client is not let in.
@@ -158,9 +150,9 @@ fn whoever_speaks_otherwise_is_told_apart() {
     let mut plain = TcpStream::connect(("127.0.0.1", port)).unwrap();
     plain.write_all(&wire::handshake()).unwrap();
     assert_eq!(plain.read(&mut [0; 10]).unwrap_or(0), 0);
-    wait_for(&server, "it does not speak TLS");
+    server.wait_for_log("it does not speak TLS");
     word_fails(connect(server.port, "client.pem"));
-    wait_for(&server, "the client uses TLS on the plaintext port");
+    server.wait_for_log("the client uses TLS on the plaintext port");
     drop(server);
 
     let unified = Server::start("secure-both", &format!("{}client.portUnification=true\n", secure(port)));
@@ -188,12 +180,12 @@ fn new_certificates_are_served_without_a_restart_and_bad_ones_are_not() {
     ask(&mut client, &wire::handshake());
     word_fails(connect(port, "stranger.pem"));
     std::fs::write(&key, "nothing").unwrap();
-    wait_for(&server, "the old ones stay");
+    server.wait_for_log("the old ones stay");
     assert!(word(connect(port, "client.pem"), "srvr").contains("Mode"));
     copy("sealed.pem", &key);
     copy("server.pem", &key);
     copy("stranger.pem", &trust);
-    wait_for(&server, "the trust store has: CN=client,O=Tests");
+    server.wait_for_log("the trust store has: CN=client,O=Tests");
     assert!(word(connect(port, "stranger.pem"), "srvr").contains("Mode"));
     word_fails(connect(port, "client.pem"));
     assert_eq!(error_of(&ask(&mut client, &wire::read(2, OpCode::Exists, "/"))), 0, "who is there stays");

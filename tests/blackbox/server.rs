@@ -137,10 +137,8 @@ async fn a_session_survives_a_restart_of_the_server() {
     let client = server.client().await;
     client.create("/kept", b"v", OPEN).await.unwrap();
     client.create("/alive", b"", &zk::CreateMode::Ephemeral.with_acls(zk::Acls::anyone_all())).await.unwrap();
-    server.signal(Signal::KILL);
-    server.child.wait().unwrap();
-    server.launch();
-    server.wait_until_listening();
+    server.kill();
+    server.start_again();
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match client.get_data("/kept").await {
@@ -186,8 +184,7 @@ async fn a_server_without_its_journal_does_not_go_back_to_its_snapshot() {
     server.client().await.create("/acknowledged", b"", OPEN).await.unwrap();
     // Only the progress file shows that there was a journal, and no write waits for that file (invariant 35).
     support::until("the progress file", || server.data.join("ringkeeper/has-journal").exists());
-    server.signal(Signal::KILL);
-    server.wait_for_end(TIMEOUT);
+    server.kill();
     let elsewhere = server.directory.join("log-disk");
     let settings = format!("dataLogDir={}", elsewhere.display());
     let mut refused = Server::launch_on(&server.data, "journal-elsewhere", &settings);

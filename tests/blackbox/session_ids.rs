@@ -59,7 +59,7 @@ async fn every_client_has_its_own(members: Vec<(i64, Server)>) {
     }
     for (_, mut server) in members {
         assert!(!server.log().contains("RK3206"), "{}", server.log());
-        server.child.kill().and_then(|()| server.child.wait()).unwrap();
+        server.kill();
         std::fs::remove_dir_all(&server.data).unwrap();
     }
 }

@@ -1,7 +1,6 @@
 //! A real ensemble on loopback, used by the crate `zookeeper-client`.
 
 use futures_util::future::join_all;
-use rustix::process::Signal;
 use tokio::time::timeout;
 use zookeeper_client as zk;
 
@@ -22,16 +21,6 @@ fn settled(name: &str) -> [Server; 3] {
     let mut members = Server::ensemble(name);
     settle(&mut members);
     members
-}
-
-fn kill(member: &mut Server) {
-    member.signal(Signal::KILL);
-    member.wait_for_end(TIMEOUT);
-}
-
-fn restart(member: &mut Server) {
-    member.launch();
-    member.wait_until_listening();
 }
 
 async fn latest(member: &Server, path: &str) -> (Vec<u8>, zk::Stat) {
@@ -56,8 +45,8 @@ async fn writes_through_all_members_have_one_order_and_outlive_a_crash_of_all() 
     assert_eq!(all, Vec::from_iter(1..=300));
 
     let before = latest(&members[0], "/n").await;
-    members.iter_mut().for_each(kill);
-    members.iter_mut().for_each(restart);
+    members.iter_mut().for_each(Server::kill);
+    members.iter_mut().for_each(Server::start_again);
     settle(&mut members);
     for member in &members {
         assert_eq!(latest(member, "/n").await, before);
@@ -72,14 +61,14 @@ async fn ephemerals_and_watches_outlive_the_leader_which_then_catches_up() {
     watcher.sync("/").await.unwrap();
     let (_, _, watch) = watcher.get_and_watch_data("/lock").await.unwrap();
 
-    kill(&mut members[0]);
+    members[0].kill();
     settle(&mut members[1..]);
     let written = members[1].client().await.set_data("/lock", b"new epoch", Some(0)).await.unwrap();
     assert!(written.mzxid >> 32 > written.czxid >> 32);
     assert_eq!(written.ephemeral_owner, owner.session_id().0);
     assert_eq!(timeout(TIMEOUT, watch.changed()).await.unwrap().event_type, zk::EventType::NodeDataChanged);
 
-    restart(&mut members[0]);
+    members[0].start_again();
     settle(&mut members);
     for member in &members {
         assert_eq!(latest(member, "/lock").await, (b"new epoch".to_vec(), written));
@@ -91,7 +80,7 @@ async fn a_session_moves_to_another_member_and_its_end_is_seen_on_the_third() {
     let mut members = settled("move");
     let first = members[1].connector().with_detached().connect(&members[1].address()).await.unwrap();
     let (created, _) = first.create("/mine", b"", EPHEMERAL).await.unwrap();
-    kill(&mut members[1]);
+    members[1].kill();
     let moved = members[2].connector().with_session(first.into_session()).connect(&members[2].address()).await.unwrap();
     assert_eq!(moved.check_stat("/mine").await.unwrap(), Some(created));
     assert_eq!(moved.set_data("/mine", b"moved", Some(0)).await.unwrap().ephemeral_owner, moved.session_id().0);

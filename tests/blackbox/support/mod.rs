@@ -151,6 +151,17 @@ impl Server {
         self.child = launch(&self.directory, Command::spawn);
     }
 
+    /// As [`Server::launch`], and waits until it listens.
+    pub(super) fn start_again(&mut self) {
+        self.launch();
+        self.wait_until_listening();
+    }
+
+    pub(super) fn kill(&mut self) {
+        self.signal(Signal::KILL);
+        self.wait_for_end(TIMEOUT);
+    }
+
     /// Starts it again, behind a command that runs its arguments.
     pub(super) fn launch_behind(&mut self, mut outer: Command) {
         self.child = launch(&self.directory, |inner| {
@@ -182,6 +193,14 @@ impl Server {
 
     pub(super) fn log(&self) -> String {
         std::fs::read_to_string(self.directory.join("log")).unwrap_or_default()
+    }
+
+    pub(super) fn wait_for_log(&self, text: &str) {
+        let deadline = Instant::now() + TIMEOUT;
+        while !self.log().contains(text) {
+            assert!(Instant::now() < deadline, "no {text:?} in {}", self.log());
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 
     pub(super) async fn client(&self) -> zk::Client {
