@@ -88,7 +88,7 @@ impl Server {
             std::thread::sleep(Duration::from_millis(50));
         }
         let mut client = wire::Raw::connect(ports[0]);
-        client.send(&request(OpCode::SetData, |w| {
+        client.send(&wire::request(1, OpCode::SetData, |w| {
             w.string("/");
             w.buffer(Some(&vec![0; 1_000_000]));
             w.i32(-1);
@@ -100,9 +100,9 @@ impl Server {
     fn errand(&self, load: Load, folder: &Path) -> Errand {
         let requests = match load {
             Load::Handshakes | Load::Sessions | Load::Admin => Vec::new(),
-            Load::Sasl => vec![request(OpCode::Sasl, |w| w.buffer(Some(b"")))],
+            Load::Sasl => vec![wire::request(1, OpCode::Sasl, |w| w.buffer(Some(b"")))],
             Load::Reads => vec![wire::read(1, OpCode::GetData, "/"); 4],
-            Load::Watches => vec![request(OpCode::SetWatches, |w| {
+            Load::Watches => vec![wire::request(1, OpCode::SetWatches, |w| {
                 w.i64(0);
                 [0, 2_000].into_iter().for_each(|count| w.i32(count));
                 (0..2_000).for_each(|number| w.string(&format!("/w{number}")));
@@ -120,14 +120,6 @@ impl Drop for Server {
     fn drop(&mut self) {
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
-}
-
-fn request(op: OpCode, record: impl FnOnce(&mut ringkeeper_wire::codec::Writer<'_>)) -> Vec<u8> {
-    wire::frame(|w| {
-        w.i32(1);
-        w.i32(op.code());
-        record(w);
-    })
 }
 
 fn make_keys(key: &str, folder: &Path) {

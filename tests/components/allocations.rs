@@ -127,17 +127,7 @@ fn reads_allocate_nothing() {
         ("exists", requests(OpCode::Exists, path)),
         ("exists of what is not there", requests(OpCode::Exists, |number| format!("/other-{number}"))),
         ("getChildren2 of a leaf", requests(OpCode::GetChildren2, path)),
-        (
-            "ping",
-            (0..ZNODES)
-                .map(|_| {
-                    wire::frame(|w| {
-                        w.i32(-2);
-                        w.i32(OpCode::Ping.code());
-                    })
-                })
-                .collect(),
-        ),
+        ("ping", vec![wire::request(-2, OpCode::Ping, |_| ()); ZNODES]),
     ];
     let mut rig = Rig::new();
     for (what, requests) in &reads {
