@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 
 use rustix::process::Signal;
 
-use super::served::{admin_port, ready};
+use super::served::ready;
 use super::support::{Server, free_port, scratch};
 use super::{TIMEOUT, assert_kept, outcome, ringkeeper};
 
@@ -84,7 +84,7 @@ fn commands_end_with_their_codes() {
         command.arg0(words.next().unwrap()).current_dir(&server.directory).stdin(File::open(&input).unwrap());
         command.args(words.map(|word| word.replace("BINARY", env!("CARGO_BIN_EXE_ringkeeper"))));
         command.env("RINGKEEPER_SERVER", server.address());
-        let (code, said) = outcome(command.env("RINGKEEPER_ADMIN", format!("127.0.0.1:{}", admin_port(&server))));
+        let (code, said) = outcome(command.env("RINGKEEPER_ADMIN", format!("127.0.0.1:{}", server.admin_port)));
         if code != Some(*wanted) {
             broken.push(format!("{line}: {wanted}, and now {code:?}: {said}"));
         }

@@ -18,8 +18,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Only a failing test waits so long.
-const TIMEOUT: Duration = Duration::from_secs(120);
+use self::support::TIMEOUT;
 
 /// The rows of a list. Cells that a row lacks are empty.
 fn recorded<const CELLS: usize>(list: &str) -> Vec<[String; CELLS]> {

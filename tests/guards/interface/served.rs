@@ -21,14 +21,9 @@ fn ask(port: u16, request: &[u8]) -> String {
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-pub(super) fn admin_port(server: &Server) -> u16 {
-    let settings = fs::read_to_string(server.directory.join("zoo.cfg")).unwrap();
-    settings.lines().find_map(|line| line.strip_prefix("admin.serverPort=")?.parse().ok()).unwrap()
-}
-
 /// With HTTP/1.0 no answer comes in chunks.
 fn http(server: &Server, method: &str, path: &str) -> String {
-    ask(admin_port(server), format!("{method} {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").as_bytes())
+    ask(server.admin_port, format!("{method} {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").as_bytes())
 }
 
 fn status(answer: &str) -> &str {
@@ -105,10 +100,7 @@ fn a_leader_and_a_follower_tell_every_metric() {
         fs::write(data.join("myid"), id.to_string()).unwrap();
         Server::launch_on(&data, &format!("interface-member-{id}"), &settings)
     });
-    let members = members.map(|mut member| {
-        member.wait_until_listening();
-        ready(member)
-    });
+    let members = members.map(|member| ready(member.listening()));
     assert_kept_soon(|| members.iter().flat_map(untold).collect());
     drop(members);
     fs::remove_dir_all(folder).unwrap();
