@@ -35,6 +35,10 @@ impl Outside for World {
 }
 
 impl World {
+    /// Its zoo.cfg has the base, then `text` from line 3 on.
+    fn with_settings(text: &str) -> Self {
+        World::default().with("/c/zoo.cfg", &format!("{BASE}{text}"))
+    }
     fn with(mut self, path: &str, text: &str) -> Self {
         self.files.insert(path.into(), text.into());
         self
@@ -50,9 +54,8 @@ impl World {
 
 const BASE: &str = "dataDir=/d\nclientPort=2181\n";
 
-/// The base, then `text` from line 3 on.
 fn load(text: &str) -> Result<Config, ConfigError> {
-    World::default().with("/c/zoo.cfg", &format!("{BASE}{text}")).load()
+    World::with_settings(text).load()
 }
 
 fn good(text: &str) -> Config {
@@ -129,7 +132,7 @@ fn every_key_does_what_its_class_says() {
         let with_feature = |text: &str| {
             const LOGIN: &str =
                 "QuorumServer { m required user_a=\"b\"; }; QuorumLearner { m required username=a password=b; };";
-            World::default().with("/c/zoo.cfg", &format!("{BASE}{text}{feature}")).with("/c/jaas.conf", LOGIN)
+            World::with_settings(&format!("{text}{feature}")).with("/c/jaas.conf", LOGIN)
         };
         match &key.class {
             Class::Refused(..) => {
@@ -152,9 +155,7 @@ fn every_key_does_what_its_class_says() {
                 // Some are read strictly, as booleans or numbers.
                 let config = if name.starts_with("server.") {
                     // In zoo.cfg this would be a member line.
-                    let world = World::default()
-                        .with("/c/zoo.cfg", BASE)
-                        .variable_is("JVMFLAGS", &format!("-Dzookeeper.{name}=7"));
+                    let world = World::with_settings("").variable_is("JVMFLAGS", &format!("-Dzookeeper.{name}=7"));
                     world.load().unwrap()
                 } else if matches!(reading, Reading::Flag(_)) {
                     good(&line("true"))
@@ -393,7 +394,7 @@ fn jute_limits_add_up_without_overflow() {
 
 #[test]
 fn definitions_of_the_scripts_count_in_their_order() {
-    let world = || World::default().with("/c/zoo.cfg", BASE);
+    let world = || World::with_settings("");
     let both = world()
         .variable_is("SERVER_JVMFLAGS", "-Dzookeeper.maxCnxns=1")
         .variable_is("JVMFLAGS", "-Dzookeeper.maxCnxns=2 -Xmx1g");
@@ -404,9 +405,7 @@ fn definitions_of_the_scripts_count_in_their_order() {
         config.warnings[1].to_string(),
         "environment variable JVMFLAGS: flags of the Java virtual machine have no effect here (1 found)"
     );
-    let file_wins = World::default()
-        .with("/c/zoo.cfg", &format!("{BASE}maxCnxns=3"))
-        .variable_is("JVMFLAGS", "-Dzookeeper.maxCnxns=2");
+    let file_wins = World::with_settings("maxCnxns=3").variable_is("JVMFLAGS", "-Dzookeeper.maxCnxns=2");
     assert_eq!(file_wins.load().unwrap().client.max_cnxns, 3);
     let sourced = world()
         .with("/c/java.env", "# x\nexport JVMFLAGS=\"-Djute.maxbuffer=5000000 $JVMFLAGS\"")
@@ -429,7 +428,7 @@ fn definitions_of_the_scripts_count_in_their_order() {
 #[test]
 fn a_flag_of_a_known_setting_that_has_no_effect_is_warned_of() {
     const FLAG: &str = "-Dzookeeper.sessionRequireClientSASLAuth=true";
-    let world = || World::default().with("/c/zoo.cfg", BASE);
+    let world = || World::with_settings("");
     let script = |text: &str| world().with("/c/java.env", &text.replace('%', FLAG));
     let is_warned =
         |world: World| warnings(&world.load().unwrap()).iter().any(|it| it.contains("SASLAuth has no effect"));
@@ -483,7 +482,7 @@ const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=a:2888:3888\nserver.2=b
 
 #[test]
 fn an_ensemble_is_understood() {
-    let world = World::default().with("/c/zoo.cfg", &format!("{BASE}{THREE}")).with("/d/myid", "3\n");
+    let world = World::with_settings(THREE).with("/d/myid", "3\n");
     let config = world.load().unwrap();
     let ensemble = config.ensemble.as_ref().unwrap();
     assert_eq!((ensemble.my_id, ensemble.members.len(), ensemble.members[&2].role), (3, 4, Role::Observer));
@@ -493,7 +492,7 @@ fn an_ensemble_is_understood() {
 #[test]
 fn read_only_mode_needs_local_sessions_to_let_anybody_in() {
     let with = |more: &str| {
-        let world = World::default().with("/c/zoo.cfg", &format!("{BASE}{THREE}{more}"));
+        let world = World::with_settings(&format!("{THREE}{more}"));
         world.with("/d/myid", "1\n").load().unwrap()
     };
     let alone = with("readonlymode.enabled=true\n");
@@ -514,9 +513,7 @@ fn read_only_mode_needs_local_sessions_to_let_anybody_in() {
 
 #[test]
 fn ensembles_need_their_parts() {
-    let with = |text: &str, myid: &str| {
-        World::default().with("/c/zoo.cfg", &format!("{BASE}{text}")).with("/d/myid", myid).load()
-    };
+    let with = |text: &str, myid: &str| World::with_settings(text).with("/d/myid", myid).load();
     for (text, myid, expected) in [
         (THREE.replace("initLimit=10\n", ""), "1", "initLimit is not set"),
         (THREE.replace("syncLimit=5\n", ""), "1", "syncLimit is not set"),
@@ -551,7 +548,7 @@ fn dynamic_files_hold_members_only() {
         let found = world(&format!("{members}{more}")).load().unwrap_err().to_string();
         assert!(found.contains(expected), "{found}");
     }
-    let absent = World::default().with("/c/zoo.cfg", &format!("{BASE}dynamicConfigFile=/c/none")).load().unwrap_err();
+    let absent = World::with_settings("dynamicConfigFile=/c/none").load().unwrap_err();
     assert_eq!((absent.kind, absent.place), (ConfigErrorKind::Unreadable, Some(Place::File("/c/none".into()))));
 }
 
@@ -587,7 +584,7 @@ fn security_that_is_missing_is_never_silent() {
 #[test]
 fn javas_revocation_flag_is_the_default_of_crl() {
     let refusals = |value: &str, text: &str| {
-        let world = World::default().with("/c/zoo.cfg", &format!("{BASE}{text}"));
+        let world = World::with_settings(text);
         let config =
             world.variable_is("JVMFLAGS", &format!("-Dcom.sun.net.ssl.checkRevocation={value}")).load().unwrap();
         Vec::from_iter(config.refusals.iter().map(ToString::to_string)).join("\n")
@@ -764,7 +761,7 @@ fn with_login(text: &str) -> World {
                          Kerberos { com.sun.security.auth.module.Krb5LoginModule required; };\n";
     const FLAGS: &str =
         "-Djava.security.auth.login.config=/c/jaas.conf -Dzookeeper.superUser=me -Dzookeeper.superUser.b=you";
-    let world = World::default().with("/c/zoo.cfg", &format!("{BASE}{text}")).with("/c/jaas.conf", LOGIN);
+    let world = World::with_settings(text).with("/c/jaas.conf", LOGIN);
     world.variable_is("JVMFLAGS", FLAGS)
 }
 
@@ -871,7 +868,7 @@ fn a_comment_behind_a_value_is_reported_and_never_repeated() {
         let why = error(&format!("{setting} # hush, hush"));
         assert!(why.contains("a line of its own") && !why.contains("hush"), "{why}");
     }
-    let flag = World::default().with("/c/zoo.cfg", BASE).variable_is("JVMFLAGS", "-Dzookeeper.superUser=#ops");
+    let flag = World::with_settings("").variable_is("JVMFLAGS", "-Dzookeeper.superUser=#ops");
     assert!(warnings(&flag.load().unwrap())[0].contains("a line of its own"));
     let values = "ringkeeper.consoleColour=#d9480f\nssl.keyStore.password=a #b\ndataLogDir=/a#b";
     assert!(warnings(&good(values)).iter().all(|it| !it.contains('#')));
@@ -915,7 +912,7 @@ fn every_changed_secret_waits_for_a_restart() {
     let is_hidden = |key: &&str| Setting::new(*key, SECRETS[0], Place::BuiltIn).shown() != SECRETS[0];
     let secret_keys = Vec::from_iter(keys_with_effect().filter(is_hidden));
     assert!(secret_keys.len() >= 13, "{secret_keys:?}");
-    let plain = || World::default().with("/c/zoo.cfg", BASE);
+    let plain = || World::with_settings("");
     for key in secret_keys {
         let [old, new] = SECRETS.map(|secret| plain().with("/c/zoo.cfg", &format!("{BASE}{key}={secret}")));
         assert_waits(key, &old, &new);
@@ -940,7 +937,7 @@ fn jaas(password: &str) -> String {
 fn a_changed_secret_in_any_file_that_a_setting_names_is_applied_or_waits() {
     let mut read_count = 0;
     for key in keys_with_effect() {
-        let naming = || World::default().with("/c/zoo.cfg", &format!("{BASE}{key}=/c/named\n"));
+        let naming = || World::with_settings(&format!("{key}=/c/named\n"));
         let with = |content: &str| naming().with("/c/named", content);
         if naming().load() == with("").load() {
             continue;
@@ -984,18 +981,18 @@ fn secrets_stay_out_of_the_report() {
     let config = good("ringkeeper.sessionSecret=hunter2hunter2hunter2");
     assert_ne!(config.auth.passwords, Default::default());
     assert!(!format!("{:?}", (config.auth, config.effective, config.warnings)).contains("hunter2"));
-    let short = World::default().with("/c/zoo.cfg", &format!("{BASE}ringkeeper.sessionSecret=hunter2"));
+    let short = World::with_settings("ringkeeper.sessionSecret=hunter2");
     assert!(!short.load().unwrap_err().to_string().contains("hunter2"));
     let config = good("DigestAuthenticationProvider.superDigest=super:hunter2");
     assert_eq!(config.auth.rules.super_digest.as_deref(), Some("super:hunter2"));
     assert!(config.effective.iter().all(|setting| !setting.value.contains("hunter2")));
-    let world = World::default().with("/c/zoo.cfg", &format!("{BASE}ssl.keyStore.password=hunter2"));
+    let world = World::with_settings("ssl.keyStore.password=hunter2");
     assert!(world.load().unwrap().warnings.iter().all(|notice| !notice.text.contains("hunter2")));
 }
 
 #[test]
 fn the_session_secret_comes_from_its_file() {
-    let world = || World::default().with("/c/zoo.cfg", &format!("{BASE}ringkeeper.sessionSecretFile=/c/secret"));
+    let world = || World::with_settings("ringkeeper.sessionSecretFile=/c/secret");
     let from_file = world().with("/c/secret", "hunter2hunter2hunter2\n").load().unwrap();
     assert_eq!(from_file.auth.passwords, good("ringkeeper.sessionSecret=hunter2hunter2hunter2").auth.passwords);
     assert!(world().load().unwrap_err().to_string().contains("cannot be read"));
@@ -1006,7 +1003,7 @@ fn flags_win_over_the_file() {
     let flag = |key: &str, value: &str| Setting::new(key, value, Place::CommandLine("--flag".into()));
     let mut request = Request::file("/c/zoo.cfg");
     request.overrides = vec![flag("clientPort", "0"), flag("ringkeeper.shards", "2")];
-    let world = World::default().with("/c/zoo.cfg", &format!("{BASE}ringkeeper.shards=5\n"));
+    let world = World::with_settings("ringkeeper.shards=5\n");
     let config = assemble(&request, &world).unwrap();
     assert_eq!((config.client.client_addr.unwrap().port(), config.cores.shards), (0, Some(2)));
     request.overrides = vec![flag("ringkeeper.shards", "none")];
@@ -1343,7 +1340,7 @@ fn a_member_with_an_ipv6_address_does_not_prefer_ipv4() {
 #[test]
 fn every_source_of_flags_can_prefer_ipv4() {
     const FLAG: &str = "-Djava.net.preferIPv4Stack=true";
-    let world = || World::default().with("/c/zoo.cfg", BASE);
+    let world = || World::with_settings("");
     let in_script = world().with("/c/java.env", &format!("SERVER_JVMFLAGS={FLAG}"));
     for world in [world().variable_is("JVMFLAGS", FLAG), world().variable_is("JAVA_TOOL_OPTIONS", FLAG), in_script] {
         assert!(world.load().unwrap().client.prefers_ipv4);
