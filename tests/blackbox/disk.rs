@@ -19,7 +19,7 @@ use ringkeeper_wire::base::ErrorCode;
 use ringkeeper_wire::codec::opcode::OpCode;
 use rustix::process::Signal;
 use support::{OPEN, Server, TIMEOUT, scratch};
-use wire::Raw;
+use wire::{Raw, create, error_of};
 
 /// Why a test was not run.
 struct NotRun(String);
@@ -204,8 +204,7 @@ fn a_full_disk_holds_writes_back_and_loses_nothing() -> Result<(), NotRun> {
         assert!(told.contains("free some space") && told.contains("dataLogDir"), "what to do, and where: {log}");
 
         // The tree has filled the disk, so a start finds nothing to delete.
-        server.signal(Signal::KILL);
-        server.child.wait().unwrap();
+        server.kill();
         server.launch();
         run("mount", &["-o", "remount,size=160m", path(&disk.0)]).expect("a mount of ours can grow");
         server.wait_until_listening();
@@ -241,10 +240,8 @@ fn a_file_system_without_direct_io_is_used_all_the_same() -> Result<(), NotRun> 
             client.create(&format!("/full-{number}"), &value(number), OPEN).await.expect("a write is taken");
         }
         assert_eq!(said(&server.log()), 1, "once, not for every segment: {}", server.log());
-        server.signal(Signal::KILL);
-        server.child.wait().unwrap();
-        server.launch();
-        server.wait_until_listening();
+        server.kill();
+        server.start_again();
         all_there(&server, &(0..200).collect::<Vec<_>>()).await;
     });
     assert_eq!(said(&server.log()), 2, "{}", server.log());
@@ -273,21 +270,6 @@ fn patient(server: &Server) -> Raw {
     raw
 }
 
-fn create(xid: i32, path: &str) -> Vec<u8> {
-    wire::frame(|w| {
-        w.i32(xid);
-        w.i32(OpCode::Create.code());
-        w.string(path);
-        w.buffer(Some(b""));
-        w.acl(&ringkeeper_wire::base::open_acl());
-        w.i32(0);
-    })
-}
-
-fn error_of(reply: &[u8]) -> i32 {
-    i32::from_be_bytes(reply[12..16].try_into().unwrap())
-}
-
 /// One executor for everything, and a single writer in a quiet moment.
 fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> {
     let disk = Disk::new("hangs")?;
@@ -297,12 +279,12 @@ fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> 
     std::fs::remove_file(mount.0.join("ringkeeper/lock")).unwrap();
     for round in 0..2 {
         let (frozen, name) = (Frozen::new(&mount)?, format!("/n{round}"));
-        writer.send(&create(round + 1, &name));
+        writer.send(&create(round + 1, &name, 0));
         for xid in 1..20 {
             std::thread::sleep(Duration::from_millis(20));
             reader.send(&wire::read(xid, OpCode::Exists, &name));
             assert_eq!(error_of(&reader.reply()), ErrorCode::NoNode.code());
-            reader.send(&wire::frame(|w| [-2, OpCode::Ping.code()].into_iter().for_each(|it| w.i32(it))));
+            reader.send(&wire::request(-2, OpCode::Ping, |_| ()));
             assert_eq!(error_of(&reader.reply()), 0);
         }
         assert!(server.word("srvr").contains("Mode: standalone") && server.word("mntr").contains("zk_uptime"));
@@ -314,11 +296,7 @@ fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> 
         // The kernel keeps the process, with its sockets, while one of its threads waits for the disk.
         server.signal(Signal::TERM);
         assert_eq!(writer.0.read(&mut [0]).ok(), Some(0), "the connection is closed, the write is not answered");
-        let deadline = Instant::now() + TIMEOUT;
-        while !server.log().contains("RK1304") {
-            assert!(Instant::now() < deadline, "{}", server.log());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        server.wait_for_log("RK1304");
         no_other_server_gets(&mount.0);
         drop(frozen);
         assert_eq!(server.wait_for_end(TIMEOUT).code(), Some(1));
@@ -346,7 +324,7 @@ fn a_killed_server_keeps_its_directory_until_its_write_is_over() -> Result<(), N
     let mut writer = patient(&server);
     std::fs::remove_file(mount.0.join("ringkeeper/lock")).unwrap();
     let frozen = Frozen::new(&mount)?;
-    writer.send(&create(1, "/under-way"));
+    writer.send(&create(1, "/under-way", 0));
     let is_writing = || {
         let threads = std::fs::read_dir(format!("/proc/{}/task", server.child.id())).unwrap().flatten();
         threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat"))).any(|it| it.contains("(journal) D"))
@@ -360,7 +338,6 @@ fn a_killed_server_keeps_its_directory_until_its_write_is_over() -> Result<(), N
     no_other_server_gets(&mount.0);
     drop(frozen);
     server.wait_for_end(TIMEOUT);
-    server.launch();
-    server.wait_until_listening();
+    server.start_again();
     Ok(())
 }

@@ -14,7 +14,7 @@ use ringkeeper_wire::codec::reply::{multi_end, multi_header};
 use rustix::process::Signal;
 
 use crate::support::{Server, TIMEOUT, figure, skip, until};
-use crate::wire::{Raw, frame, read};
+use crate::wire::{Raw, read, request};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");
 const SETTINGS: &str = "4lw.commands.whitelist=*\nmaxClientCnxns=0\nringkeeper.shards=2\nringkeeper.pin=false";
@@ -26,11 +26,7 @@ fn number_at(reply: &[u8], at: usize) -> i32 {
 
 /// Returns the reply's error; of a multi, that of the operation which has failed.
 fn ask(client: &mut Raw, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> i32 {
-    client.send(&frame(|w| {
-        w.i32(1);
-        w.i32(op.code());
-        body(w);
-    }));
+    client.send(&request(1, op, body));
     let reply = client.reply();
     if op == OpCode::Multi && number_at(&reply, 16) == -1 {
         return reply[16..].chunks_exact(13).map(|slot| number_at(slot, 9)).find(|code| *code != 0).unwrap();
@@ -104,7 +100,7 @@ impl Group {
 
     /// Kills the server, and starts it in this group.
     fn restart(&self, server: &mut Server) -> Raw {
-        stop(server);
+        server.kill();
         server.launch_behind(self.command());
         session(server)
     }
@@ -115,11 +111,6 @@ impl Drop for Group {
         let _ = fs::remove_dir(self.0.join("server"));
         let _ = fs::remove_dir(&self.0);
     }
-}
-
-fn stop(server: &mut Server) {
-    server.child.kill().unwrap();
-    server.child.wait().unwrap();
 }
 
 fn session(server: &mut Server) -> Raw {
@@ -178,7 +169,7 @@ fn however_a_tree_grows_in_a_control_group_it_ends_in_a_refusal_and_starts_again
         let mut client = group.restart(&mut server);
         assert_eq!(metric(&server, "tree_memory"), weight, "{way}");
         assert_eq!([set(&mut client, "/first", 1000), delete(&mut client, "/first")], [0, 0], "{way}");
-        stop(&mut server);
+        server.kill();
         fs::remove_dir_all(&data).unwrap();
     }
 }
@@ -194,7 +185,7 @@ fn a_tree_above_its_limit_is_loaded_and_served_and_the_limit_is_reloaded() {
     until("the log warns", || server.log().contains("RK2401") && server.log().contains("RK2402"));
     assert!(!server.log().contains("RK2403"));
 
-    stop(&mut server);
+    server.kill();
     configure("treeMemoryMb=4", "treeMemoryMb=1\nringkeeper.treeFullError=QuotaExceeded");
     server.launch();
     let mut client = session(&mut server);

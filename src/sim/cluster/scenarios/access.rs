@@ -2,7 +2,7 @@
 
 use ringkeeper_wire::base::{Acl, Id, Perms, open_acl};
 
-use super::script::{CLIENT, create, set};
+use super::script::{CLIENT, create, read, set};
 use super::*;
 use crate::access_model::{RuleMode, RuleSet};
 use crate::protocol::Op;
@@ -13,16 +13,12 @@ fn rules(perms: i32) -> RuleSet {
     RuleSet { mode: RuleMode::Enforce, subtrees: [("/", entries(perms)), ("/own", entries(Perms::ALL))].into() }
 }
 
-fn read() -> Op {
-    Op::GetData { path: "/".into(), watch: false }
-}
-
 /// A client pipelines allowed and forbidden writes, in an ensemble and on a standalone server. Only the allowed writes
 /// may commit.
 /// Without the marked branch, invariant 76 fails (a forbidden write has no effect).
 #[test]
 fn forbidden_writes_come_between_allowed_ones() {
-    for plan in [fault_free_plan(), Plan { votes: vec![true], ..fault_free_plan() }] {
+    for plan in [fault_free_plan(), voters_plan(1)] {
         scenario(&plan, "the access rules judge a write", Invariant(76), |s| {
             s.connect_to(0)?;
             s.set_access_file(0, rules(Perms::READ));

@@ -2,42 +2,39 @@
 
 use ringkeeper_wire::base::{Epoch, Zxid};
 
-use super::script::{CLIENT, FOREVER_MS, reconfig, set};
+use super::script::{CLIENT, FOREVER_MS, add_voter, reconfig, require, set};
 use super::*;
 use crate::client::ClientState;
 use crate::cluster::lasting_faults::LastingFault;
 use crate::cluster::member::Stop;
-use crate::cluster::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
+use crate::cluster::peers::{MOVED_QUORUM_PORT, QUORUM_PORT};
 use crate::failure::violation;
 
 /// A one-way partition: the member can send, but receives nothing.
 const RECEIVES_NOTHING: LastingFault = LastingFault::Cut(false, true);
 
+fn apache_like_plan() -> Plan {
+    Plan { apache_like_count: 3, ..fault_free_plan() }
+}
+
 /// The winner of an election stops receiving. The other two must elect a different leader within 2 s.
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
 fn a_candidate_sends_and_receives_nothing() {
-    scenario(
-        &Plan { apache_like_count: 3, ..fault_free_plan() },
-        "a silent leader is dialled anew",
-        Invariant(40),
-        |s| {
-            // Make the winner act like Apache ZooKeeper, which stays a candidate even if no follower reaches it.
-            marks::switch_off("a server yields after its failed term");
-            s.make_leader(0)?;
-            let epoch = s.epoch();
-            s.restart(0)?;
-            s.wait_ms(100)?;
-            // All have voted for member 2, and wait for a better vote. Member 2 can still send over its old
-            // connections.
-            s.inject_lasting_fault(2, RECEIVES_NOTHING);
-            s.wait_ms(2_000)?;
-            if s.epoch() == epoch {
-                return Err(violation!([40], "the member that receives nothing is elected a second time"));
-            }
-            s.must_commit_without(&[(2, RECEIVES_NOTHING)])
-        },
-    );
+    scenario(&apache_like_plan(), "a silent leader is dialled anew", Invariant(40), |s| {
+        // Make the winner act like Apache ZooKeeper, which stays a candidate even if no follower reaches it.
+        marks::switch_off("a server yields after its failed term");
+        s.make_leader(0)?;
+        let epoch = s.epoch();
+        s.restart(0)?;
+        s.wait_ms(100)?;
+        // All have voted for member 2, and wait for a better vote. Member 2 can still send over its old
+        // connections.
+        s.inject_lasting_fault(2, RECEIVES_NOTHING);
+        s.wait_ms(2_000)?;
+        require(s.epoch() != epoch, 40, "the member that receives nothing is not elected again")?;
+        s.must_commit_without(&[(2, RECEIVES_NOTHING)])
+    });
 }
 
 /// Delays a connection attempt of member 1 by `dial_ms`. Later partitions the winner of an election. The others must
@@ -64,7 +61,7 @@ fn cut_a_candidate_off_after_a_slow_dial(s: &mut Script, dial_ms: u64) -> Step {
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
 fn a_dial_meets_a_stall_long_before_a_candidate_is_cut_off() {
-    scenario(&Plan { apache_like_count: 3, ..fault_free_plan() }, "one slow dial is no distance", Invariant(40), |s| {
+    scenario(&apache_like_plan(), "one slow dial is no distance", Invariant(40), |s| {
         cut_a_candidate_off_after_a_slow_dial(s, 850)
     });
 }
@@ -73,15 +70,10 @@ fn a_dial_meets_a_stall_long_before_a_candidate_is_cut_off() {
 /// Without the marked branch, invariant 40 fails (healthy members make progress despite a faulty minority).
 #[test]
 fn a_slow_clock_times_the_second_syn_at_less_than_a_second() {
-    scenario(
-        &Plan { apache_like_count: 3, ..fault_free_plan() },
-        "an early second SYN is no distance",
-        Invariant(40),
-        |s| {
-            marks::switch_off("one slow dial is no distance"); // As if the dial before it had lost its SYN too.
-            cut_a_candidate_off_after_a_slow_dial(s, 980)
-        },
-    );
+    scenario(&apache_like_plan(), "an early second SYN is no distance", Invariant(40), |s| {
+        marks::switch_off("one slow dial is no distance"); // As if the dial before it had lost its SYN too.
+        cut_a_candidate_off_after_a_slow_dial(s, 980)
+    });
 }
 
 /// A new leader stops receiving during its synchronization, but still sends. The other three must replace it.
@@ -134,8 +126,7 @@ fn a_disk_hangs_while_an_observer_is_promoted() {
             s.wait_ms(100)?;
             s.stall_disk_ms(hung, FOREVER_MS);
             // Three of the four must log the list, and an observer acknowledges nothing.
-            let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
-            s.send_request(reconfig(joining, ""));
+            s.send_request(add_voter(observer, QUORUM_PORT));
             s.must_survive(hung, LastingFault::DiskHangs)
         });
     }
@@ -154,15 +145,12 @@ fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
         s.restart(master)?; // The observer moves to the other master, and will try this one next.
         s.wait_ms(2_000)?;
         s.connect_to(leader)?;
-        let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
-        s.send_request(reconfig(joining, ""));
+        s.send_request(add_voter(observer, QUORUM_PORT));
         let (epoch, fault) = (s.epoch(), LastingFault::Cut(true, false));
         s.inject_lasting_fault(master, fault);
         // The attempt to dial the cut master costs about a second, which the usual limit of a failover may still allow.
         s.wait_ms(2_400)?;
-        if s.epoch() == epoch {
-            return Err(violation!([40], "the next epoch has not begun"));
-        }
+        require(s.epoch() != epoch, 40, "the next epoch has begun")?;
         s.must_commit_without(&[(master, fault)])
     });
 }
@@ -173,13 +161,12 @@ fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
 #[test]
 #[ignore = "long"]
 fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
-    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
+    let plan = observer_plan();
     for (links, mark) in
         [(1, "an impersonated member comes back late"), (2, "claims to an id are decided in their order")]
     {
         scenario(&plan, mark, Invariant(40), |s| {
-            let [leader, _, _, observer] = s.roles();
-            s.connect_to(leader)?;
+            let [leader, _, _, observer] = s.connect_to_leader()?;
             s.stop(observer);
             s.wait_ms(1_000)?;
             for _ in 0..links {
@@ -197,9 +184,9 @@ fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
 #[test]
 #[ignore = "long"]
 fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
-    let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
+    let plan = voters_plan(5);
     for fault in [LastingFault::DiskHangs, LastingFault::DiskIsFull] {
-        let steps = |s: &mut Script| {
+        must_pass(&plan, |s| {
             s.make_leader(0)?;
             s.slow_down_disk_ms(4, 1_900);
             // Member 4 is elected and gives up, then member 3. Member 4 must not be back for the third election.
@@ -208,8 +195,7 @@ fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
             s.inject_lasting_fault(3, fault);
             s.block_one_way(3, 4); // Otherwise the disk of member 4 is busy accepting the epoch of member 3.
             s.must_commit_without(&[(4, LastingFault::DiskIsSlow), (3, fault)])
-        };
-        seeds().for_each(|seed| assert_no_violation(run_script(seed, &plan, &steps)));
+        });
     }
 }
 
@@ -227,8 +213,7 @@ fn a_joiner_is_elected_before_it_has_moved_to_its_new_port() {
         // Only members 1 and 3 log the new list of servers. They are not a quorum of the four.
         s.stall_disk_ms(0, FOREVER_MS);
         s.block_one_way(0, 2);
-        let line = format!("server.4={}:{MOVED_QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(3));
-        s.send_request(reconfig(line, ""));
+        s.send_request(add_voter(3, MOVED_QUORUM_PORT));
         s.wait_ms(20)?;
         s.block_one_way(0, 1);
         s.send_request(set(b"only the joiner has this"));
@@ -247,8 +232,7 @@ fn a_joiner_is_elected_before_it_has_moved_to_its_new_port() {
 #[test]
 fn two_handshakes_of_a_session_wait_at_one_member_before_an_election() {
     scenario(&fault_free_plan(), "an answer names its move", Invariant(57), |s| {
-        let [leader, _, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, _, follower] = s.connect_to_leader()?;
         s.wait_ms(200)?;
         s.block_one_way(follower, leader);
         for _ in 0..2 {
@@ -320,8 +304,7 @@ fn the_leader_dies_just_after_a_short_session_has_ended_a_long_silence() {
 /// Without the marked branch, invariant 46 fails (clients stay connected through a planned change of epoch).
 #[test]
 fn a_voter_returns_with_a_later_promise_while_a_follower_enters_a_planned_epoch() {
-    let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
-    scenario(&plan, "a failed plan becomes an election", Invariant(46), |s| {
+    scenario(&voters_plan(5), "a failed plan becomes an election", Invariant(46), |s| {
         let [_, successor, slow, returning] = s.roles();
         s.connect_to(slow)?;
         s.stop(returning);
@@ -345,7 +328,7 @@ fn a_voter_returns_with_a_later_promise_while_a_follower_enters_a_planned_epoch(
 #[test]
 fn a_voter_returns_with_a_later_promise_after_a_hostile_peer_has_forged_one() {
     for (mark, invariant) in [("a forged promise delays a real one", 40), ("attempts at a role are paced", 65)] {
-        scenario(&Plan { votes: vec![true; 5], ..fault_free_plan() }, mark, Invariant(invariant), |s| {
+        scenario(&voters_plan(5), mark, Invariant(invariant), |s| {
             let ([leader, returning, absent], epoch) = (s.roles(), s.epoch());
             s.connect_to(leader)?;
             s.stop(absent);
@@ -396,28 +379,23 @@ fn a_server_without_a_vote_meets_a_leader_that_never_gets_its_quorum() {
 /// Without the marked branch, invariant 39 fails (a connected majority soon serves clients).
 #[test]
 fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
-    scenario(
-        &Plan { votes: vec![true; 4], ..fault_free_plan() },
-        "a vote for a foreign server is withdrawn",
-        Invariant(39),
-        |s| {
-            s.make_leader(3)?;
-            s.connect_to(3)?;
-            s.wait_ms(3_000)?;
-            let epoch = s.epoch();
-            (0..2).for_each(|member| s.stop(member));
-            s.until("the leader steps down", |s| !s.serves(3))?;
-            s.wait_ms(500)?; // Member 2 votes for member 3, but these two are not a quorum.
-            s.stop(3);
-            assert!(s.mount_foreign_disk(3));
-            // The others learn that member 3 is foreign before they see that vote.
-            (0..2).for_each(|member| s.block_one_way(2, member));
-            [3, 0, 1].into_iter().try_for_each(|member| s.boot(member))?;
-            s.wait_ms(300)?;
-            s.heal_at_once();
-            s.within_ms_or_violate(600, 39, |s| s.until("the three others have a leader", |s| s.epoch() > epoch))
-        },
-    );
+    scenario(&voters_plan(4), "a vote for a foreign server is withdrawn", Invariant(39), |s| {
+        s.make_leader(3)?;
+        s.connect_to(3)?;
+        s.wait_ms(3_000)?;
+        let epoch = s.epoch();
+        (0..2).for_each(|member| s.stop(member));
+        s.until("the leader steps down", |s| !s.serves(3))?;
+        s.wait_ms(500)?; // Member 2 votes for member 3, but these two are not a quorum.
+        s.stop(3);
+        assert!(s.mount_foreign_disk(3));
+        // The others learn that member 3 is foreign before they see that vote.
+        (0..2).for_each(|member| s.block_one_way(2, member));
+        [3, 0, 1].into_iter().try_for_each(|member| s.boot(member))?;
+        s.wait_ms(300)?;
+        s.heal_at_once();
+        s.within_ms_or_violate(600, 39, |s| s.until("the three others have a leader", |s| s.epoch() > epoch))
+    });
 }
 
 /// A failover may take longer if a follower has discarded its tree, because it votes only after reloading the tree.
@@ -427,8 +405,7 @@ fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
 fn a_new_leader_stops_after_sending_a_snapshot() {
     let plan = Plan { snapshots_only: true, reload_us: Some(3_000_000), ..fault_free_plan() };
     scenario(&plan, "a fail-over waits for a reload", Invariant(40), |s| {
-        let [leader, successor, other] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, successor, other] = s.connect_to_leader()?;
         s.hand_over_to(successor)?;
         s.until("a follower has replaced its tree", |s| {
             [leader, other].iter().flat_map(|it| &s.members[*it].server).any(|it| it.machine.standing().is_none())
@@ -444,9 +421,9 @@ fn a_new_leader_stops_after_sending_a_snapshot() {
 /// client must stay connected.
 #[test]
 fn an_observer_loses_the_new_leader_during_its_synchronization() {
-    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
+    let plan = observer_plan();
     for is_synchronized in [false, true] {
-        let scripted_steps = |s: &mut Script| {
+        must_pass(&plan, |s| {
             let [old_leader, _, _, observer] = s.roles();
             s.set_link_speed(observer, 160, None);
             s.connect_to(observer)?;
@@ -469,8 +446,7 @@ fn an_observer_loses_the_new_leader_during_its_synchronization() {
             s.connect_to(observer)?;
             assert_eq!(s.clients[CLIENT].session, session);
             s.write(b"after the reconnection")
-        };
-        seeds().for_each(|seed| assert_no_violation(run_script(seed, &plan, &scripted_steps)));
+        });
     }
 }
 

@@ -1,8 +1,6 @@
 //! Scripted simulations in which the operator ends a holder's session, with `end-session` or with a restore.
 
-use ringkeeper_wire::base::OPEN_ACL;
-
-use super::script::CLIENT;
+use super::script::{CLIENT, create_ephemeral};
 use super::*;
 use crate::client::ClientState;
 use crate::failure::violation;
@@ -19,11 +17,6 @@ enum Fault {
 }
 
 const FAULTS: [Fault; 3] = [Fault::HolderIsCutOff, Fault::MemberIsPartitioned, Fault::MemberIsPaused];
-
-fn create_ephemeral(path: &str) -> Op {
-    let acl = Some(OPEN_ACL.to_vec());
-    Op::Create { code: 1, path: path.into(), data: None, acl, flags: 1, ttl: 0 }
-}
 
 /// Returns the holder's session.
 fn take_lock(s: &mut Script, attached: usize) -> Step<i64> {
@@ -42,10 +35,6 @@ fn inject(s: &mut Script, fault: Fault, attached: usize) {
         Fault::MemberIsPartitioned => s.isolate(attached),
         Fault::MemberIsPaused => s.pause_ms(attached, 60_000),
     }
-}
-
-fn has_ended(s: &Script, session: i64) -> bool {
-    s.ground_truth.commits.model.session(session).is_none()
 }
 
 /// The client pings, and reconnects to one member after another, until `is_over`. That must take at most `ms`.
@@ -80,7 +69,7 @@ fn the_operator_ends_a_holder_that_hears_nothing() {
             let session = take_lock(s, members[2])?;
             inject(s, fault, members[2]);
             s.end_session_of(CLIENT, members[asked])?;
-            s.until_or_violate(&[59], "the session ends", |s| has_ended(s, session))
+            s.until_or_violate(&[59], "the session ends", |s| !s.has_session(session))
         });
     }
 }
@@ -109,7 +98,7 @@ fn an_evicted_holder_pings_and_reconnects() {
             let members: [usize; 2] = s.roles();
             let session = take_lock(s, members[attached])?;
             s.end_session_of(CLIENT, members[1])?;
-            resist(s, 12_500, |s| has_ended(s, session))
+            resist(s, 12_500, |s| !s.has_session(session))
         });
     }
 }
@@ -125,7 +114,7 @@ fn the_leader_dies_while_an_evicted_holder_reconnects() {
         s.end_session_of(CLIENT, leader)?;
         s.wait_ms(5_000)?;
         s.stop(leader);
-        resist(s, 19_000, |s| has_ended(s, session))
+        resist(s, 19_000, |s| !s.has_session(session))
     });
 }
 
@@ -152,17 +141,15 @@ fn clients_ask_for_locks_while_a_restore_waits() {
 /// same member leads again.
 #[test]
 fn a_holder_returns_after_a_failed_restore() {
-    for seed in seeds() {
-        assert_no_violation(run_script(seed, &fault_free_plan(), &|s| {
-            let [leader, successor] = s.roles();
-            let session = take_lock(s, successor)?;
-            begin_restore(s, leader)?;
-            s.until("the holder is disconnected", |s| s.clients[CLIENT].state != ClientState::Up)?;
-            s.make_leader(successor)?;
-            s.make_leader(leader)?;
-            s.connect_with_timeout(leader, TIMEOUT_MS)?;
-            assert_eq!((s.clients[CLIENT].session, s.summary.restores), (session, 0));
-            Ok(())
-        }));
-    }
+    must_pass(&fault_free_plan(), |s| {
+        let [leader, successor] = s.roles();
+        let session = take_lock(s, successor)?;
+        begin_restore(s, leader)?;
+        s.until("the holder is disconnected", |s| s.clients[CLIENT].state != ClientState::Up)?;
+        s.make_leader(successor)?;
+        s.make_leader(leader)?;
+        s.connect_with_timeout(leader, TIMEOUT_MS)?;
+        assert_eq!((s.clients[CLIENT].session, s.summary.restores), (session, 0));
+        Ok(())
+    });
 }

@@ -1,9 +1,7 @@
 //! Scripted simulations of short pauses and partitions, slow disks, and members that keep restarting.
 //! Most of them check that a short fault closes no client connection (invariant 62).
 
-use ringkeeper_wire::base::open_acl;
-
-use super::script::{CLIENT, set};
+use super::script::{CLIENT, create_ephemeral, read, set, watch};
 use super::*;
 use crate::cluster::hiccups::Hiccup;
 use crate::failure::violation;
@@ -42,22 +40,17 @@ fn a_follower_is_cut_off_for_a_moment() {
 /// Without the marked branch, invariant 1 fails (each acknowledged write takes effect exactly once).
 #[test]
 fn an_observer_returns_before_its_write_is_committed() {
-    scenario(
-        &Plan { votes: vec![true, true, true, false], ..fault_free_plan() },
-        "an observer waits for its own writes",
-        Invariant(1),
-        |s| {
-            let [leader, first, second, observer] = s.roles();
-            s.connect_to(observer)?;
-            s.wait_ms(1_000)?;
-            s.stall_disk_ms(first, 2_000);
-            s.stall_disk_ms(second, 2_000);
-            s.send_request(set(b"once"));
-            s.wait_ms(50)?;
-            s.reset_link(observer, leader)?;
-            s.write(b"behind it")
-        },
-    );
+    scenario(&observer_plan(), "an observer waits for its own writes", Invariant(1), |s| {
+        let [leader, first, second, observer] = s.roles();
+        s.connect_to(observer)?;
+        s.wait_ms(1_000)?;
+        s.stall_disk_ms(first, 2_000);
+        s.stall_disk_ms(second, 2_000);
+        s.send_request(set(b"once"));
+        s.wait_ms(50)?;
+        s.reset_link(observer, leader)?;
+        s.write(b"behind it")
+    });
 }
 
 /// A partitioned leader proposes writes, is replaced, and must truncate them. Its client must stay connected and get
@@ -74,7 +67,7 @@ fn a_deposed_leader_drops_proposals_that_no_client_has_seen() {
             let [leader, follower] = s.roles();
             s.connect_with_timeout(leader, 10_000)?;
             s.send_handshake(0, follower, 10_000)?;
-            s.request(Op::GetData { path: "/".into(), watch: true })?;
+            s.request(watch())?;
             s.wait_ms(500)?;
             s.isolate(leader);
             s.send_requests(CLIENT, vec![set(b"first"), Op::Sync { path: "/".into() }, set(b"second")]);
@@ -113,8 +106,7 @@ fn a_client_tries_a_partitioned_member_before_it_finds_a_healthy_one() {
     // Before and after that member has noticed the partition.
     for delay_ms in [10, 1_200] {
         scenario(&fault_free_plan(), "an abandoned handshake is dropped", Invariant(62), |s| {
-            let [leader, partitioned, healthy] = s.roles();
-            s.connect_to(leader)?;
+            let [leader, partitioned, healthy] = s.connect_to_leader()?;
             s.wait_ms(3_000)?;
             s.isolate(partitioned);
             s.wait_ms(delay_ms)?;
@@ -195,7 +187,7 @@ fn a_member_pauses_while_a_watch_event_waits_in_its_queue() {
             s.send_handshake(0, leader, 40_000)?;
             s.connect_with_timeout(follower, 10_000)?;
             s.wait_ms(200)?;
-            s.request(Op::GetData { path: "/".into(), watch: true })?;
+            s.request(watch())?;
             s.send_requests(0, vec![set(b"fires the watch")]);
             s.wait_ms(20)?;
             s.pause_ms(follower, 3_500);
@@ -217,14 +209,7 @@ fn a_deposed_leader_drops_the_upgrade_of_a_local_session() {
         s.write(b"as a local session")?;
         s.wait_ms(500)?;
         s.isolate(leader);
-        s.send_request(Op::Create {
-            code: 1,
-            path: "/lock".into(),
-            data: None,
-            acl: Some(open_acl().to_vec()),
-            flags: 1,
-            ttl: 0,
-        });
+        s.send_request(create_ephemeral("/lock"));
         s.wait_ms(2_000)?;
         s.heal();
         s.within_ms_or_violate(1_000, 62, |s| s.write(b"as a global one"))
@@ -262,8 +247,7 @@ fn a_follower_returns_with_outstanding_proposals() {
 #[test]
 fn a_learner_loses_its_leader_again_before_it_has_a_lease() {
     for place in [2, 3] {
-        let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
-        scenario(&plan, "a leader is lost before its first lease", Invariant(62), |s| {
+        scenario(&observer_plan(), "a leader is lost before its first lease", Invariant(62), |s| {
             let members: [usize; 4] = s.roles();
             let (leader, learner) = (members[0], members[place]);
             s.connect_to(learner)?;
@@ -280,23 +264,18 @@ fn a_learner_loses_its_leader_again_before_it_has_a_lease() {
 /// Without the marked branch, invariant 62 fails (a short fault closes no connection).
 #[test]
 fn a_follower_sleeps_through_two_elections() {
-    scenario(
-        &Plan { votes: vec![true; 5], ..fault_free_plan() },
-        "clients are held for any later epoch",
-        Invariant(62),
-        |s| {
-            let [.., sleeper] = s.roles::<5>();
-            s.connect_to(sleeper)?;
-            s.wait_ms(200)?;
-            s.pause_ms(sleeper, 2_000);
-            for _ in 0..2 {
-                let [leader] = s.roles();
-                s.restart(leader)?;
-                s.wait_ms(1_000)?;
-            }
-            s.within_ms_or_violate(1_000, 62, |s| s.write(b"on the same connection"))
-        },
-    );
+    scenario(&voters_plan(5), "clients are held for any later epoch", Invariant(62), |s| {
+        let [.., sleeper] = s.roles::<5>();
+        s.connect_to(sleeper)?;
+        s.wait_ms(200)?;
+        s.pause_ms(sleeper, 2_000);
+        for _ in 0..2 {
+            let [leader] = s.roles();
+            s.restart(leader)?;
+            s.wait_ms(1_000)?;
+        }
+        s.within_ms_or_violate(1_000, 62, |s| s.write(b"on the same connection"))
+    });
 }
 
 /// The leader is paused ten times for 0.5 s. The members must learn to wait longer, so that at most one election
@@ -397,24 +376,19 @@ fn the_leader_dies_while_all_disks_are_slow() {
 #[test]
 fn a_session_expires_while_all_disks_stall() {
     for reader in [1, 3] {
-        scenario(
-            &Plan { votes: vec![true, true, true, false], ..fault_free_plan() },
-            "a lease names the expiring sessions",
-            Invariant(62),
-            |s| {
-                let members: [usize; 4] = s.roles();
-                s.send_handshake(0, members[0], 4_000)?;
-                s.wait_ms(3_500)?;
-                s.connect_with_timeout(members[reader], 4_000)?;
-                s.wait_ms(50)?;
-                members.into_iter().for_each(|member| s.stall_disk_ms(member, 8_500));
-                for _ in 0..9 {
-                    s.wait_ms(1_000)?;
-                    s.within_ms_or_violate(100, 62, |s| s.request(Op::Ping))?;
-                }
-                Ok(())
-            },
-        );
+        scenario(&observer_plan(), "a lease names the expiring sessions", Invariant(62), |s| {
+            let members: [usize; 4] = s.roles();
+            s.send_handshake(0, members[0], 4_000)?;
+            s.wait_ms(3_500)?;
+            s.connect_with_timeout(members[reader], 4_000)?;
+            s.wait_ms(50)?;
+            members.into_iter().for_each(|member| s.stall_disk_ms(member, 8_500));
+            for _ in 0..9 {
+                s.wait_ms(1_000)?;
+                s.within_ms_or_violate(100, 62, |s| s.request(Op::Ping))?;
+            }
+            Ok(())
+        });
     }
 }
 
@@ -436,7 +410,7 @@ fn an_elected_server_opens_its_port_late() {
 /// check may fail.
 #[test]
 fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
-    let scripted_steps = |s: &mut Script| {
+    must_pass(&fault_free_plan(), |s| {
         let [leader, follower, other] = s.roles();
         s.send_handshake(0, leader, 40_000)?;
         s.connect_to(follower)?;
@@ -455,13 +429,12 @@ fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
         s.until("the write is committed", |s| s.ground_truth.committed() > committed)?;
         s.block_one_way(follower, leader);
         s.wait_ms(10)?;
-        s.request(Op::GetData { path: "/".into(), watch: false })?;
+        s.request(read())?;
         s.start_handshake(leader, 40_000)?;
         s.wait_ms(300)?;
         s.heal();
         s.await_all_serving()
-    };
-    seeds().for_each(|seed| assert_no_violation(run_script(seed, &fault_free_plan(), &scripted_steps)));
+    });
 }
 
 /// Writes queue at a paused leader, which is replaced meanwhile. On waking, it must not propose them itself, and its
@@ -486,8 +459,7 @@ fn writes_wait_at_a_paused_leader() {
 #[test]
 fn a_leader_is_deposed_with_a_write_and_a_sync_of_one_xid() {
     scenario(&fault_free_plan(), "a deposed leader asks its syncs again", Invariant(5), |s| {
-        let [leader, follower, other] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, follower, other] = s.connect_to_leader()?;
         s.stop(other);
         s.wait_ms(200)?;
         s.block_one_way(leader, follower);

@@ -72,6 +72,24 @@ fn fault_free_plan() -> Plan {
     }
 }
 
+fn voters_plan(count: usize) -> Plan {
+    Plan { votes: vec![true; count], ..fault_free_plan() }
+}
+
+/// Three voters, and member 3 as an observer.
+fn observer_plan() -> Plan {
+    Plan { votes: vec![true, true, true, false], ..fault_free_plan() }
+}
+
+fn snapshot_plan() -> Plan {
+    Plan { snapshots_only: true, ..fault_free_plan() }
+}
+
+/// Member 0 is the preferred leader.
+fn priority_plan() -> Plan {
+    Plan { priority_member: Some(0), ..fault_free_plan() }
+}
+
 /// Starts the members and runs the script. Returns the violation, if there is one.
 fn run_script(seed: u64, plan: &Plan, scripted_steps: &impl Fn(&mut Script) -> Step) -> Option<Violation> {
     let world = Script::new(Options { seed, sabotage: None, trace: true }, |_| plan.clone());
@@ -83,6 +101,14 @@ fn run_script(seed: u64, plan: &Plan, scripted_steps: &impl Fn(&mut Script) -> S
 fn assert_no_violation(violation: Option<Violation>) {
     if let Some(Violation { seed, what, trace, .. }) = violation {
         panic!("{}\nseed {seed}: {what}", trace.join("\n"));
+    }
+}
+
+/// Runs a script that has no marked branch. It must pass for each seed.
+#[track_caller]
+fn must_pass(plan: &Plan, scripted_steps: impl Fn(&mut Script) -> Step) {
+    for seed in seeds() {
+        assert_no_violation(run_script(seed, plan, &scripted_steps));
     }
 }
 
@@ -108,7 +134,7 @@ fn scenario(
             panic!("seed {seed}: the script breaks nothing without its branch");
         };
         assert!(
-            violation.invariants().contains(&violated_without_mark),
+            violation.invariants.contains(&violated_without_mark),
             "seed {seed}: without its branch: {}",
             violation.what
         );

@@ -1,12 +1,10 @@
 //! Scripted simulations of the session secret that members generate. Each client has a right password, so a refused
 //! reconnection violates invariant 50.
 
-use ringkeeper_wire::base::open_acl;
-
-use super::script::CLIENT;
+use super::script::{CLIENT, create_ephemeral};
 use super::*;
 use crate::client::ClientState;
-use crate::protocol::{Op, password};
+use crate::protocol::password;
 
 fn plan() -> Plan {
     Plan { shares_secret: true, ..fault_free_plan() }
@@ -60,8 +58,7 @@ fn a_local_session_is_upgraded_as_the_secret_comes_into_force() {
         s.boot(old)?;
         s.until("the secret is in force", |s| s.members[leader].epochs.secret.is_in_force())?;
         s.block_one_way(leader, follower);
-        let acl = Some(open_acl().to_vec());
-        s.send_request(Op::Create { code: 1, path: "/owned".into(), data: None, acl, flags: 1, ttl: 0 });
+        s.send_request(create_ephemeral("/owned"));
         s.wait_ms(50)?;
         s.stop(follower);
         s.connect_to(leader)
@@ -99,16 +96,14 @@ fn a_rollback_is_announced() {
 
 #[test]
 fn the_first_session_is_unguessable_and_outlives_every_file() {
-    for seed in seeds() {
-        assert_no_violation(run_script(seed, &plan(), &|s| {
-            s.connect_to(0)?;
-            for member in 0..3 {
-                reinstall(s, member, false)?;
-                s.make_leader(member)?;
-                visit_all(s)?;
-                assert!(!is_guessable(s));
-            }
-            Ok(())
-        }));
-    }
+    must_pass(&plan(), |s| {
+        s.connect_to(0)?;
+        for member in 0..3 {
+            reinstall(s, member, false)?;
+            s.make_leader(member)?;
+            visit_all(s)?;
+            assert!(!is_guessable(s));
+        }
+        Ok(())
+    });
 }

@@ -5,17 +5,13 @@
 //! - A dead client's session expires in bounded time, even across elections (invariant 63).
 //! - Clients stay connected through a handover or a zxid rollover (invariant 46).
 
-use super::script::{CLIENT, reconfig, set};
+use super::script::{CLIENT, add_voter, reconfig, set, watch};
 use super::*;
 use crate::client::ClientState;
 use crate::cluster::hiccups::Hiccup;
-use crate::cluster::peers::{ELECTION_PORT, QUORUM_PORT, host};
+use crate::cluster::peers::QUORUM_PORT;
 use crate::failure::violation;
 use crate::protocol::Op;
-
-fn watch() -> Op {
-    Op::GetData { path: "/".into(), watch: true }
-}
 
 /// A client sends a write to a partitioned member and disconnects. The member must drop that write when it rejoins.
 /// Without the marked branch, invariant 66 fails (a closed connection's writes are not resubmitted).
@@ -165,29 +161,25 @@ fn a_holder_dies_after_a_voter_was_added() {
         s.request(reconfig(String::new(), "4"))?;
         s.restart(3)?;
         s.wait_ms(2_000)?;
-        let line = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(3));
-        s.request(reconfig(line, ""))?;
+        s.request(add_voter(3, QUORUM_PORT))?;
         s.wait_ms(2_000)?;
         s.request(Op::Ping)?;
         s.abandon_connection();
         s.wait_ms(8_000)?;
         s.pause_ms(0, 4_000);
-        let is_gone = |s: &Script| s.ground_truth.commits.model.sessions_at(i64::MAX).next().is_none();
-        s.within_ms_or_violate(8_000, 63, |s| s.until("the session expires", is_gone))
+        s.within_ms_or_violate(8_000, 63, |s| s.until("the session expires", |s| s.session_count() == 0))
     });
 }
 
 /// A client raises its timeout to 11 s and disconnects. Repeated handovers must not keep its session beyond 13 s.
 #[test]
 fn a_holder_raises_its_timeout_and_dies_at_the_leader() {
-    for seed in seeds() {
-        assert_no_violation(run_script(seed, &fault_free_plan(), &|s| {
-            connect_when_stable(s, 0)?;
-            s.connect_with_timeout(s.roles::<1>()[0], 11_000)?;
-            s.disconnect_client(CLIENT);
-            s.must_expire_across_elections(13_000_000, |s, leader| s.hand_over(leader, None).map(drop))
-        }));
-    }
+    must_pass(&fault_free_plan(), |s| {
+        connect_when_stable(s, 0)?;
+        s.connect_with_timeout(s.roles::<1>()[0], 11_000)?;
+        s.disconnect_client(CLIENT);
+        s.must_expire_across_elections(13_000_000, |s, leader| s.hand_over(leader, None).map(drop))
+    });
 }
 
 /// A client raises its timeout from 10 s to 40 s, and the leader then hangs. The next leader must honour the longer
@@ -212,7 +204,7 @@ fn a_holder_raises_its_timeout_at_a_leader_that_pauses() {
             s.restart(second)?;
         }
         s.wait_ms(39_000)?;
-        s.until_or_violate(&[49], "the session lives", |s| s.ground_truth.commits.model.session(session).is_some())
+        s.until_or_violate(&[49], "the session lives", |s| s.has_session(session))
     };
     assert_no_violation(run_script(1, &fault_free_plan(), &|s| story(s, false, false)));
     for snapshots in [false, true] {
@@ -245,8 +237,7 @@ fn a_holder_raises_its_timeout_while_the_disks_are_slow() {
 /// Without the marked branch, invariant 46 fails (clients stay connected through a planned change of epoch).
 #[test]
 fn no_epoch_lasts_until_a_second_lease() {
-    let plan = Plan { votes: vec![true; 5], ..fault_free_plan() };
-    scenario(&plan, "no touch waits for a leader that relays none", Invariant(46), |s| {
+    scenario(&voters_plan(5), "no touch waits for a leader that relays none", Invariant(46), |s| {
         let [leader, other, _, attached] = s.roles();
         s.connect_with_timeout(attached, 4_000)?;
         (0..5).for_each(|member| s.set_link_speed(member, 20, None));
@@ -316,9 +307,7 @@ fn a_client_returns_after_a_minute_without_a_quorum() {
                 s.wait_ms(1_000)?;
                 s.restart(s.roles::<1>()[0])?;
                 s.wait_ms(7_000)?;
-                s.until_or_violate(&[19], "the session lives", |s| {
-                    s.ground_truth.commits.model.session(session).is_some()
-                })
+                s.until_or_violate(&[19], "the session lives", |s| s.has_session(session))
             },
         );
     }

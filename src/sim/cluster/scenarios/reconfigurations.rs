@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringkeeper_wire::base::Epoch;
 
 use super::one_member::close_quorum_port;
-use super::script::{CLIENT, reconfig, set};
+use super::script::{CLIENT, add_voter, reconfig, set};
 use super::*;
 use crate::cluster::peers::{ELECTION_PORT, QUORUM_PORT, host};
 use crate::protocol::Op;
@@ -128,8 +128,7 @@ fn the_first_tls_port_is_requested_beside_an_older_member() {
 #[test]
 fn an_upgraded_member_changes_a_list_with_tls_ports() {
     scenario(&plan_of(4), "a list gets its TLS ports back", Invariant(36), |s| {
-        let [leader, upgraded, older, other] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, upgraded, older, other] = s.connect_to_leader()?;
         add_tls_port(s, leader)?;
         s.stop(upgraded);
         let lists = s.members[upgraded].epochs.lists.as_mut().expect("the reconfig has stored them");
@@ -152,9 +151,7 @@ fn interrupt_a_drawn_change(s: &mut Script, rng: &mut Rng) -> Step {
     let change = if count > 3 && other != leader && rng.chance(400) {
         s.request(removal_of(other))?;
         s.wait_ms(2_000)?;
-        let line =
-            format!("server.{}={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", other + 1, host(other));
-        reconfig(line, "")
+        add_voter(other, QUORUM_PORT)
     } else {
         removal_of(other)
     };

@@ -2,10 +2,9 @@
 
 use ringkeeper_wire::base::{Zxid, open_acl};
 
-use super::script::{Script, Step, create, set};
-use super::{Plan, assert_no_violation, fault_free_plan, run_script, scenario, seeds};
+use super::script::{Script, Step, create, create_ephemeral, require, set};
+use super::{fault_free_plan, must_pass, scenario, snapshot_plan};
 use crate::cluster::rollbacks::LostWrites;
-use crate::failure::violation;
 use crate::protocol::Op;
 use crate::run::Invariant;
 
@@ -114,9 +113,7 @@ fn must_report(s: &mut Script, intact: usize, last: Zxid) -> Step {
 
 fn must_report_with_unchanged_log(s: &mut Script, intact: usize, last: Zxid) -> Step {
     must_report(s, intact, last)?;
-    if s.members[intact].durable != last.0 {
-        return Err(violation!([80], "the member has logged another lineage over its own"));
-    }
+    require(s.members[intact].durable == last.0, 80, "the member logs no other lineage over its own")?;
     rejoin(s, intact)?;
     must_serve_again(s, intact)
 }
@@ -128,9 +125,7 @@ fn rejoin(s: &mut Script, intact: usize) -> Step {
 /// The member must catch up, and then be an ordinary member, also after a restart.
 fn must_serve_again(s: &mut Script, intact: usize) -> Step {
     s.await_all_serving()?;
-    if s.has_lost_writes(intact) {
-        return Err(violation!([80], "the member serves its own lineage"));
-    }
+    require(!s.has_lost_writes(intact), 80, "the member no longer serves its own lineage")?;
     s.restart(intact)?;
     s.await_all_serving()?;
     s.make_leader(intact)?;
@@ -150,10 +145,6 @@ fn report_and_rejoin(lost: Lost, newer_count: usize) -> impl Fn(&mut Script) -> 
 /// As after a time under an Apache leader. The member must be down.
 fn forget_epoch_ends(s: &mut Script, member: usize) {
     s.members[member].epochs.progress_files.iter_mut().flatten().for_each(|it| it.epoch_ends = Default::default());
-}
-
-fn with_snapshots() -> Plan {
-    Plan { snapshots_only: true, ..fault_free_plan() }
 }
 
 #[test]
@@ -205,7 +196,7 @@ fn a_member_logs_nothing_that_contradicts_a_leader_without_an_identity() {
 #[test]
 fn a_member_sets_its_files_aside_after_many_epochs() {
     let mark = "a member keeps its files if the leader has forgotten its epoch";
-    scenario(&with_snapshots(), mark, Invariant(80), |s| {
+    scenario(&snapshot_plan(), mark, Invariant(80), |s| {
         let (intact, _) = roll_back_majority(s, Lost::Overwritten, 9)?;
         for _ in 0..10 {
             let [leader] = s.roles();
@@ -221,7 +212,7 @@ fn a_member_sets_its_files_aside_after_many_epochs() {
 #[test]
 fn a_member_keeps_the_writes_that_a_snapshot_of_a_later_epoch_lacks() {
     let mark = "a member refuses a snapshot that contradicts its commits";
-    scenario(&with_snapshots(), mark, Invariant(80), |s| {
+    scenario(&snapshot_plan(), mark, Invariant(80), |s| {
         let (intact, last) = roll_back_majority(s, Lost::InKnownEpoch, 9)?;
         let others = Vec::from_iter((0..3).filter(|member| *member != intact));
         for member in &others {
@@ -241,7 +232,7 @@ fn a_member_keeps_the_writes_that_a_snapshot_of_a_later_epoch_lacks() {
 #[test]
 fn a_member_keeps_the_writes_whose_loss_later_writes_hide() {
     for lost in [Lost::InKnownEpoch, Lost::InReusedEpoch] {
-        scenario(&with_snapshots(), "a member refuses a leader that has skipped its commits", Invariant(80), |s| {
+        scenario(&snapshot_plan(), "a member refuses a leader that has skipped its commits", Invariant(80), |s| {
             let (intact, last) = roll_back_majority(s, lost, 0)?;
             for _ in 0..9 {
                 s.request(create("/sibling", &open_acl()))?;
@@ -297,19 +288,17 @@ fn a_member_that_rejoins_a_leader_without_a_quorum_sets_its_files_aside() {
 
 #[test]
 fn a_member_that_was_down_during_a_restore_rejoins_by_itself() {
-    for seed in seeds() {
-        assert_no_violation(run_script(seed, &fault_free_plan(), &|s: &mut Script| {
-            let [leader, absent] = s.roles();
-            create_some(s, leader, "kept", 2)?;
-            let backup = s.take_backup(leader).expect("everything is committed");
-            create_some(s, leader, "discarded", 5)?;
-            s.stop(absent);
-            s.send_backup(leader, backup)?;
-            s.until("the backup is restored", |s| s.summary.restores == 1)?;
-            s.boot(absent)?;
-            s.await_all_serving()
-        }));
-    }
+    must_pass(&fault_free_plan(), |s| {
+        let [leader, absent] = s.roles();
+        create_some(s, leader, "kept", 2)?;
+        let backup = s.take_backup(leader).expect("everything is committed");
+        create_some(s, leader, "discarded", 5)?;
+        s.stop(absent);
+        s.send_backup(leader, backup)?;
+        s.until("the backup is restored", |s| s.summary.restores == 1)?;
+        s.boot(absent)?;
+        s.await_all_serving()
+    });
 }
 
 /// Commits every kind of transaction that changes no znode. The client's session must have no ephemerals.
@@ -357,7 +346,7 @@ fn transactions_that_changed_no_znode_keep_no_member_out() {
     for lost in [Lost::InKnownEpoch, Lost::InReusedEpoch] {
         scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(lost, 0));
         scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(lost, 30));
-        scenario(&with_snapshots(), mark, Invariant(80), yield_by_itself(lost, 30));
+        scenario(&snapshot_plan(), mark, Invariant(80), yield_by_itself(lost, 30));
     }
     let mark = "a member yields only to a snapshot";
     scenario(&fault_free_plan(), mark, Invariant(80), yield_by_itself(Lost::InKnownEpoch, 0));
@@ -389,8 +378,6 @@ fn must_stay_out(
 /// The change is older than the member's last snapshot, so its start does not replay it.
 #[test]
 fn one_change_among_transactions_that_changed_nothing_keeps_a_member_out() {
-    let ephemeral =
-        || Op::Create { code: 1, path: "/held".into(), data: None, acl: Some(open_acl().to_vec()), flags: 1, ttl: 0 };
     let set_acl = Op::SetAcl { path: "/common0".into(), acl: Some(open_acl().to_vec()), version: -1 };
     for change in [set_acl, Op::Multi(vec![set(b"in a multi")]), Op::CloseSession] {
         let make = |s: &mut Script, member| {
@@ -400,7 +387,7 @@ fn one_change_among_transactions_that_changed_nothing_keeps_a_member_out() {
         };
         scenario(&fault_free_plan(), "a member yields no change of a znode", Invariant(80), |s| {
             let (mut before, roles) = fork(s, |s, _| match change {
-                Op::CloseSession => s.request(ephemeral()).and_then(|()| s.wait_ms(500)),
+                Op::CloseSession => s.request(create_ephemeral("/held")).and_then(|()| s.wait_ms(500)),
                 _ => Ok(()),
             })?;
             make(&mut before, roles[1])?;

@@ -3,8 +3,7 @@
 //! A `sync` on the leader must take one round trip (invariant 71). So must a write or a `sync` through a
 //! follower. The other members must have committed a write before its client can reach them.
 
-use super::links::require;
-use super::script::{CLIENT, set};
+use super::script::{CLIENT, read, require, set};
 use super::*;
 use crate::client::ClientState;
 use crate::protocol::Op;
@@ -66,8 +65,7 @@ fn a_follower_with_a_slow_disk_commits_before_the_writer_can_ask_it() {
 /// Without the marked branch, invariant 71 fails (a write is seen through other members).
 #[test]
 fn an_observer_commits_before_the_writer_can_ask_it() {
-    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
-    scenario(&plan, "all learners commit early or none", Invariant(71), |s| {
+    scenario(&observer_plan(), "all learners commit early or none", Invariant(71), |s| {
         connect_far(s, 1)?;
         (0..10).try_for_each(|_| write_and_look_elsewhere(s, 20_000))
     });
@@ -102,7 +100,7 @@ fn a_sync_is_answered_after_the_write_before_it() {
 /// All three requests must be answered on the same connection (invariant 39).
 #[test]
 fn syncs_are_repeated_with_the_write_that_they_waited_for() {
-    let scripted_steps = |s: &mut Script| {
+    must_pass(&fault_free_plan(), |s| {
         let [leader, follower, other] = connect_far(s, 1)?;
         s.block_one_way(leader, other);
         [leader, follower].into_iter().for_each(|member| s.stall_disk_ms(member, 100));
@@ -110,9 +108,8 @@ fn syncs_are_repeated_with_the_write_that_they_waited_for() {
         (0..2).for_each(|_| s.send_request(Op::Sync { path: "/".into() }));
         s.wait_ms(50)?;
         s.stop(leader);
-        s.request(Op::GetData { path: "/".into(), watch: false })
-    };
-    seeds().for_each(|seed| assert_no_violation(run_script(seed, &fault_free_plan(), &scripted_steps)));
+        s.request(read())
+    });
 }
 
 /// Ten syncs on the leader must take at most 46 ms each on average.
@@ -168,7 +165,7 @@ fn a_follower_returns_with_a_commit_that_its_leader_does_not_know_of() {
 /// Members that lack the commit must refuse a client that has seen it (invariant 7).
 #[test]
 fn a_client_brings_an_early_commit_to_members_that_lack_it() {
-    let scripted_steps = |s: &mut Script| {
+    must_pass(&fault_free_plan(), |s| {
         let [leader, follower, other] = connect_far(s, 1)?;
         s.stop(other);
         s.send_request(set(b"early"));
@@ -189,9 +186,8 @@ fn a_client_brings_an_early_commit_to_members_that_lack_it() {
         s.start_handshake(other, 40_000)?;
         s.wait_ms(300)?;
         s.connect_to(other)?;
-        s.request(Op::GetData { path: "/".into(), watch: false })
-    };
-    seeds().for_each(|seed| assert_no_violation(run_script(seed, &fault_free_plan(), &scripted_steps)));
+        s.request(read())
+    });
 }
 
 /// A client moves its session to a partitioned leader. The handshake must stay unanswered, because the majority could

@@ -4,7 +4,7 @@
 //! of the simulator fails while it runs.
 
 use ringkeeper_machines::replica::{PeerPort, Replica};
-use ringkeeper_wire::base::{Acl, Epoch, ServerId, Zxid};
+use ringkeeper_wire::base::{Acl, Epoch, OPEN_ACL, ServerId, Zxid};
 use ringkeeper_wire::marks;
 
 use crate::client::ClientState;
@@ -12,6 +12,7 @@ use crate::cluster::hiccups::Hiccup;
 use crate::cluster::lasting_faults::{FOREVER_US, LastingFault};
 use crate::cluster::member::Stop;
 use crate::cluster::network::OnWire;
+use crate::cluster::peers::{ELECTION_PORT, host};
 use crate::cluster::routes::Route;
 use crate::cluster::world::{Cluster, MemberEvent, WorldEvent};
 use crate::disk::BitFlip;
@@ -37,6 +38,29 @@ pub(super) fn reconfig(joining: String, leaving: &str) -> Op {
 
 pub(super) fn create(path: &str, acl: &[Acl]) -> Op {
     Op::Create { code: 1, path: path.into(), data: None, acl: Some(acl.into()), flags: 0, ttl: 0 }
+}
+
+pub(super) fn create_ephemeral(path: &str) -> Op {
+    Op::Create { code: 1, path: path.into(), data: None, acl: Some(OPEN_ACL.to_vec()), flags: 1, ttl: 0 }
+}
+
+pub(super) fn read() -> Op {
+    Op::GetData { path: "/".into(), watch: false }
+}
+
+pub(super) fn watch() -> Op {
+    Op::GetData { path: "/".into(), watch: true }
+}
+
+/// A `reconfig` that makes the member a voter with this quorum port.
+pub(super) fn add_voter(member: usize, quorum_port: u16) -> Op {
+    let line = format!("server.{}={}:{quorum_port}:{ELECTION_PORT}:participant;0.0.0.0:2181", member + 1, host(member));
+    reconfig(line, "")
+}
+
+/// Reports a violation of `invariant` unless `condition`. `what` describes the expectation.
+pub(super) fn require(condition: bool, invariant: u8, what: &str) -> Step {
+    if condition { Ok(()) } else { Err(violation!([invariant], "expected that {what}")) }
 }
 
 // Time.
@@ -292,6 +316,16 @@ impl Script {
 
 // The client.
 impl Script {
+    /// Whether the session is open in the committed state.
+    pub(super) fn has_session(&self, session: i64) -> bool {
+        self.ground_truth.commits.model.session(session).is_some()
+    }
+
+    /// The number of sessions that are open in the committed state.
+    pub(super) fn session_count(&self) -> usize {
+        self.ground_truth.commits.model.sessions_at(i64::MAX).count()
+    }
+
     /// Loses all further bytes of the connection, and its close.
     pub(super) fn black_hole_connection(&mut self) {
         if let Some(connection) = self.clients[CLIENT].link.and_then(|id| self.connections.get_mut(&id)) {
@@ -320,6 +354,13 @@ impl Script {
     /// Connects with the longest timeout.
     pub(super) fn connect_to(&mut self, member: usize) -> Step {
         self.connect_with_timeout(member, 20 * self.plan.tick_ms)
+    }
+
+    /// Connects to the leader. Returns the [`Script::roles`] from before that.
+    pub(super) fn connect_to_leader<const N: usize>(&mut self) -> Step<[usize; N]> {
+        let roles: [usize; N] = self.roles();
+        self.connect_to(roles[0])?;
+        Ok(roles)
     }
 
     /// Sends a request, and does not wait.

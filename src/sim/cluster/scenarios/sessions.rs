@@ -3,7 +3,7 @@
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
-use super::script::{CLIENT, set};
+use super::script::{CLIENT, read, set};
 use super::*;
 use crate::cluster::member::Stop;
 use crate::protocol::Op;
@@ -67,8 +67,7 @@ fn a_follower_without_a_link_holds_its_clients_through_a_planned_epoch() {
 #[test]
 fn the_operator_ends_a_session_that_has_just_ended() {
     scenario(&fault_free_plan(), "the operator comes too late", Invariant(20), |s| {
-        let [leader, follower] = s.roles();
-        s.connect_to(leader)?;
+        let [leader, follower] = s.connect_to_leader()?;
         s.wait_ms(100)?;
         s.block_one_way(follower, leader);
         s.end_session_of(CLIENT, follower)?;
@@ -138,10 +137,6 @@ fn a_handshake_is_granted_after_two_later_ones() {
     });
 }
 
-fn read() -> Op {
-    Op::GetData { path: "/".into(), watch: false }
-}
-
 /// The client gives up on a write that waits for the disks, and asks the member `next` whether it has happened.
 fn look_for_a_slow_write(s: &mut Script, attached: usize, next: usize) -> Step {
     let members: [usize; 3] = s.roles();
@@ -183,8 +178,7 @@ fn a_local_session_reconnects_while_its_write_waits_for_the_disks() {
 fn a_restore_begins_while_a_local_session_reconnects() {
     let plan = Plan { local_sessions: true, ..fault_free_plan() };
     scenario(&plan, "no grant leaves during a restore", Invariant(33), |s| {
-        let [leader] = s.roles();
-        s.connect_to(leader)?;
+        let [leader] = s.connect_to_leader()?;
         s.write(b"in the backup")?;
         s.snapshot(leader)?;
         let backup = s.take_backup(leader).ok_or("the leader's state is not committed")?;
@@ -243,9 +237,7 @@ fn a_client_pings_and_leaves_its_replies_unread() {
                 s.wait_ms(1_000)?;
                 s.send_request(Op::Ping);
             }
-            s.until_or_violate(&[19], "the session lives", |s| {
-                s.ground_truth.commits.model.session(session).is_some()
-            })?;
+            s.until_or_violate(&[19], "the session lives", |s| s.has_session(session))?;
             // A whole window at a time: otherwise the simulated network splits these megabytes into ever smaller
             // pieces.
             s.within_ms_or_violate(3_000, 19, |s| {
@@ -404,7 +396,7 @@ fn the_session_of_such_a_handshake_has_been_silent_since_the_last_epoch() {
 /// Without the marked branch, invariant 15 fails (a write's reply is its true outcome).
 #[test]
 fn one_read_brings_a_request_and_a_packet_that_ends_the_link() {
-    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
+    let plan = observer_plan();
     for role in [2, 3] {
         scenario(&plan, "a request of a dropped learner is lost", Invariant(15), |s| {
             let (successor, attached) = (s.roles::<2>()[1], s.roles::<4>()[role]);
@@ -432,10 +424,9 @@ fn many_sessions_of_a_standalone_server_expire_together() {
             s.disconnect_client(CLIENT);
             s.clients[CLIENT].forget_session();
         }
-        let live_count = |s: &Script| s.ground_truth.commits.model.sessions_at(i64::MAX).count();
-        assert_eq!(live_count(s), 100);
+        assert_eq!(s.session_count(), 100);
         s.wait_ms(6_000)?;
-        assert_eq!(live_count(s), 0);
+        assert_eq!(s.session_count(), 0);
         Ok(())
     });
 }
