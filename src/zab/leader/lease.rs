@@ -15,7 +15,7 @@ use ringkeeper_wire::marks::mark;
 use super::{Abdication, Leader, LeaderEffect};
 use crate::detector::timers::{QUIET_MS, QUORUM_WAIT_MS};
 use crate::learners::{LearnerFault, LearnerLink, LinkStage, MasterEffect};
-use crate::sessions::{Ability, Peers};
+use crate::sessions::{Ability, Evidence, Peers};
 
 /// How many unanswered rounds of pings have their start time kept.
 const ROUNDS_MAX: usize = 64;
@@ -95,39 +95,26 @@ impl Leader {
         self.lease.is_after_mixed || self.learners.are_mixed()
     }
 
-    /// Adopts the caller's record of the other members' abilities.
+    /// Takes over the member's table for this term. [`Leader::review_peers`] hands it back.
     pub fn set_peers(&mut self, peers: Peers) {
-        (self.lease.is_after_mixed, self.peers) = (!peers.are_all_leased, peers);
+        (self.lease.is_after_mixed, self.peers) = (!peers.are_all_leased(), peers);
     }
 
     /// Updates the members' abilities from their links, and returns them.
     pub fn review_peers(&mut self) -> &Peers {
         for (_, link) in self.learners.iter().filter(|(_, link)| self.views.lists(link.server)) {
-            self.peers.note(link.server, link.reports.ability());
-            self.peers.keeps_tls_ports.extend(link.reports.keeps_tls_ports().map(|keeps| (link.server, keeps)));
+            let (ability, keeps_tls_ports) = (link.reports.ability(), link.reports.keeps_tls_ports());
+            self.peers.note(Evidence::Link { server: link.server, ability, keeps_tls_ports });
         }
-        self.peers.has_met_plain_zab |= self.learners.are_mixed();
-        self.peers.are_all_leased = !self.is_mixed();
+        self.peers.note(Evidence::AllLeased(!self.is_mixed()));
         &self.peers
-    }
-
-    /// The ability of a member when it was last seen.
-    pub fn ability_of(&self, server: ServerId) -> Ability {
-        self.peers.of(server)
     }
 
     /// A member that would drop the TLS ports of a list of servers. An absent member counts as last seen.
     pub fn dropping_tls_ports(&mut self) -> Option<ServerId> {
         self.review_peers();
-        let last_seen = self.peers.keeps_tls_ports.iter().find(|(id, keeps)| !**keeps && self.views.lists(**id));
-        self.learners.dropping_tls_ports().or(last_seen.map(|(id, _)| *id))
-    }
-
-    /// Records that a member runs Apache, although its link has not shown that.
-    pub fn note_apache(&mut self, server: ServerId) {
-        if self.views.lists(server) {
-            self.peers.note(server, Ability::PlainZab);
-        }
+        let last_seen = self.peers.dropping_tls_ports().find(|id| self.views.lists(*id));
+        self.learners.dropping_tls_ports().or(last_seen)
     }
 
     /// From now on the next leader may rely on the touches that this one relays.
@@ -146,7 +133,7 @@ impl Leader {
         self.review_peers();
         let views = [Some(&self.views.active), self.views.next.as_ref()].into_iter().flatten();
         let mut voters = views.flat_map(|view| view.members.keys().filter(|id| view.is_voter(**id)));
-        voters.all(|id| *id == self.me || self.peers.of(*id) == Ability::Full)
+        voters.all(|id| *id == self.me || self.peers.ability(*id, self.learners.shown_by(*id)) == Ability::Full)
     }
 
     pub fn take_candidate(&mut self) -> Option<ServerId> {
@@ -257,8 +244,8 @@ impl Leader {
         out: &mut Vec<LeaderEffect>,
     ) {
         let answer_with_zxid = Packet { zxid: self.last_proposed, ..answer.clone() };
-        match self.learners.get_mut(link).filter(|learner| learner.is_ringkeeper || is_raised) {
-            Some(learner) if !learner.is_ringkeeper => {
+        match self.learners.get_mut(link).filter(|learner| learner.takes_extensions || is_raised) {
+            Some(learner) if !learner.takes_extensions => {
                 learner.syncs.queue_answer(self.last_proposed, None, answer.to_bytes())
             }
             Some(learner) if learner.reports.awaits_moves() => self.learners.send(link, &answer_with_zxid, out),
@@ -271,7 +258,7 @@ impl Leader {
     /// observer master needs them in the order of its requests.
     pub(crate) fn answer_in_order(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         match self.learners.get_mut(link) {
-            Some(learner) if !learner.is_ringkeeper && !learner.syncs.is_empty() => {
+            Some(learner) if !learner.takes_extensions && !learner.syncs.is_empty() => {
                 learner.syncs.queue_answer(Zxid::ZERO, None, answer.to_bytes())
             }
             _ => self.learners.send(link, answer, out),

@@ -230,7 +230,7 @@ pub struct Leader {
     /// When a quorum last confirmed this leader. That limits how long the members may serve their clients.
     lease: lease::QuorumLease,
     /// Which of ringkeeper's protocol extensions each member is known to support.
-    pub(crate) peers: Peers,
+    pub peers: Peers,
     /// The summaries of session activity in the last bytes from a learner. Each [`Leader::on_bytes`] clears them. See
     /// [`Leader::take_summaries`].
     summaries: Vec<(ServerId, Touches)>,

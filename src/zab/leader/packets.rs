@@ -64,7 +64,7 @@ impl Leader {
             PacketKind::Ack => {
                 learner.acked = learner.acked.max(packet.zxid);
                 // A ringkeeper learner identifies itself by these bytes in its ACK of UPTODATE.
-                learner.is_ringkeeper |= packet.data.as_deref() == Some(succession::MARK);
+                learner.takes_extensions |= packet.data.as_deref() == Some(succession::MARK);
                 if learner.stage == LinkStage::Live {
                     // Also consume the ACKs that directly follow in the input.
                     let highest = learner.take_acks();
@@ -106,7 +106,7 @@ impl Leader {
             }
             // A lease request is a REVALIDATE with extra fields. If it comes from an Apache server, that
             // server is an observer master that only forwards an observer's request. It gets no lease.
-            PacketKind::Revalidate if learner.is_ringkeeper => {
+            PacketKind::Revalidate if learner.takes_extensions => {
                 if let Some(terms) = packet.data.as_deref().and_then(RequestTerms::decode) {
                     self.grant_lease(link, terms, now, out);
                     return Ok(());

@@ -17,7 +17,7 @@ impl Leader {
     /// The synchronized voters that run ringkeeper, with their links. The leader can test their quorum ports, because
     /// ringkeeper listens there even as a follower. Apache does not.
     pub fn ringkeeper_voters(&self) -> impl Iterator<Item = (LinkId, ServerId)> {
-        let follows = |link: &LearnerLink| link.stage == LinkStage::Live && link.is_ringkeeper && link.role.votes();
+        let follows = |link: &LearnerLink| link.stage == LinkStage::Live && link.takes_extensions && link.role.votes();
         self.learners.iter().filter(move |(_, link)| follows(link)).map(|(id, link)| (id, link.server))
     }
 
@@ -41,7 +41,7 @@ impl Leader {
         if self.views.next.is_some() {
             return Err("the list of servers is being changed; try again".to_owned());
         }
-        let ringkeeper_followers = || self.followers().filter(|link| link.is_ringkeeper && link.role.votes());
+        let ringkeeper_followers = || self.followers().filter(|link| link.takes_extensions && link.role.votes());
         if !view.has_quorum_of(|id| id == self.me || ringkeeper_followers().any(|link| link.server == id)) {
             return Err("too few ringkeeper voters follow: a handover needs a quorum without Apache ZooKeeper members"
                 .to_owned());

@@ -120,11 +120,11 @@ pub(crate) struct LearnerLink {
     /// The id from the learner's first packet. -1 while the stage is `Unidentified`.
     pub server: ServerId,
     pub role: LearnerRole,
-    /// The learner's ACK of UPTODATE showed that it runs ringkeeper, so it supports handovers (`codec::succession`).
-    pub is_ringkeeper: bool,
+    /// The learner's ACK of UPTODATE asked for ringkeeper's own packets on this link (`codec::succession`).
+    pub takes_extensions: bool,
     /// It has sent its summary of touches. A learner ignores the relays that come earlier.
     pub takes_relays: bool,
-    /// Its FOLLOWERINFO had ringkeeper's extra fields. Unlike `is_ringkeeper`, this is known before synchronization.
+    /// Its FOLLOWERINFO had ringkeeper's extra fields. This is known before synchronization.
     pub sent_identity: bool,
     /// Set if the learner kept its clients while it reconnected. Proposals up to this zxid may be requests of those
     /// clients, so the learner must see them before it resends unanswered requests.
@@ -205,7 +205,7 @@ impl LearnerLink {
         LearnerLink {
             server: ServerId(-1),
             role: LearnerRole::NonVoter { is_listed: true },
-            is_ringkeeper: false,
+            takes_extensions: false,
             takes_relays: false,
             sent_identity: false,
             held_requests_zxid: None,

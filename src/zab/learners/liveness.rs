@@ -67,6 +67,15 @@ impl Reports {
     }
 }
 
+impl LearnerLink {
+    fn shown(&self) -> Ability {
+        match self.reports.ability() {
+            Ability::Unknown if self.sent_identity => Ability::Ringkeeper,
+            ability => ability,
+        }
+    }
+}
+
 /// A link that has ended. The learner may not know that yet, and may still be serving clients.
 #[derive(Debug)]
 pub(super) struct EndedLink {
@@ -293,14 +302,14 @@ impl Learners {
         self.links.get(&link).is_some_and(|link| link.held_requests_zxid.is_some())
     }
 
-    /// Whether this learner has shown at its registration that it runs ringkeeper.
-    pub fn sent_identity(&self, link: LinkId) -> bool {
-        self.links.get(&link).is_some_and(|link| link.sent_identity)
+    /// What this link has shown of its learner. [`Peers`](crate::sessions::Peers) weighs it against other evidence.
+    pub fn shown_on(&self, link: LinkId) -> Ability {
+        self.links.get(&link).map_or(Ability::Unknown, LearnerLink::shown)
     }
 
-    /// Whether anything on this link has shown that the learner runs ringkeeper.
-    pub fn shows_ringkeeper(&self, link: LinkId) -> bool {
-        self.links.get(&link).is_some_and(|link| link.sent_identity || link.reports.ability() > Ability::PlainZab)
+    /// Like [`Learners::shown_on`], for the link of `server`.
+    pub fn shown_by(&self, server: ServerId) -> Ability {
+        self.links.values().find(|link| link.server == server).map_or(Ability::Unknown, LearnerLink::shown)
     }
 
     /// Whether this learner, or an observer that it feeds, is known to have no lease support.

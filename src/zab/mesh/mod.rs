@@ -77,6 +77,8 @@ pub enum MeshEffect {
     Notification {
         from: ServerId,
         notification: Notification,
+        /// It had an identity trailer, which Apache never sends.
+        has_trailer: bool,
     },
     /// For `Election::on_unreachable`: all voters that cannot be reached. Only while LOOKING.
     Gone {
@@ -378,10 +380,10 @@ impl Mesh {
                     }
                     if let Some(peer) = self.peers.get_mut(&from) {
                         peer.foreign = None;
-                        peer.is_ringkeeper = Some(IdentityTrailer::is_in_notification(payload));
                     }
+                    let has_trailer = IdentityTrailer::is_in_notification(payload);
                     match Notification::decode(payload) {
-                        Ok(notification) => out.push(MeshEffect::Notification { from, notification }),
+                        Ok(notification) => out.push(MeshEffect::Notification { from, notification, has_trailer }),
                         Err(fault) => decode_error = Some(fault),
                     }
                 }

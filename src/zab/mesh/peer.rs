@@ -43,9 +43,6 @@ pub(super) struct Peer {
     /// The last pause between two dials.
     backoff_ms: u64,
     pub has_sent_on_link: bool,
-    /// Whether the peer's last notification had an identity trailer, which Apache never sends. `None` if it has sent
-    /// none.
-    pub is_ringkeeper: Option<bool>,
     /// The timers that detect a connected but silent peer.
     pub silence: Silence,
     /// Set while the peer's last notification came from another ensemble.

@@ -88,11 +88,6 @@ impl Mesh {
         self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.record.refuses_connections)
     }
 
-    /// Whether the last notification of server `id` shows that it runs ringkeeper. `None` if it has sent none.
-    pub fn is_ringkeeper(&self, id: ServerId) -> Option<bool> {
-        self.peers.get(&id)?.is_ringkeeper
-    }
-
     /// Closes the connection to a server and dials again. Connecting needs traffic in both directions. So if the
     /// network works in only one direction, the server no longer counts as connected.
     pub fn dial_anew(&mut self, id: ServerId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {

@@ -11,6 +11,6 @@ mod touch_record;
 
 pub use expiry::{KnownTo, UNSHARED_MS_MAX, earliest_expiry};
 pub use grace_period::GracePeriod;
-pub use peers::{Ability, Peers};
+pub use peers::{Ability, Evidence, Peers};
 pub use send_queue::{SendQueue, ToDriver};
 pub use touch_record::{Ensemble, TouchRecord};

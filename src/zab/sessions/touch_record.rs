@@ -110,7 +110,7 @@ pub struct Ensemble<'a> {
     pub is_quorum: &'a dyn Fn(Voters<'_>) -> bool,
     /// No learner is known to lack [`Ability::Full`](super::Ability::Full).
     pub all_share_touches: bool,
-    /// See [`Peers::are_all_leased`](super::Peers::are_all_leased).
+    /// Every member that may be serving clients, also an absent one, is known to have leases.
     pub are_all_leased: bool,
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct Ensemble {
     pub voting: Voting,
     /// Chooses the leader or observer master to connect to.
     pub connector: Connector,
-    /// The protocol extensions that each member has been seen to support.
+    /// What each member runs and supports. A leader works on a copy, which replaces this at each tick.
     pub peers: Peers,
     /// How sure this member is that its tree is right.
     pub trust: TreeTrust,

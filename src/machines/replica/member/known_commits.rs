@@ -296,6 +296,9 @@ impl FollowHandler<'_> {
     /// Checks the zxid at which the leader's data is to take over, by TRUNC or SNAP. A restore and `recover` pass,
     /// because they continue above every zxid of the data that they discard.
     pub(super) fn check_leaders_zxid(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        // Apache sends COMMIT before it applies a transaction, and synchronizes a learner from what it has applied. An
+        // observer may not know what its master runs.
+        let may_lag = self.ensemble.settings.observer || self.ensemble.follows_apache(&self.following.learner);
         let (commits, now) = (&mut self.ensemble.commits, cx.now.mono);
         let through = commits.through;
         let is_behind = zxid < through && through.counter() > 0 && !commits.is_released();
@@ -305,10 +308,6 @@ impl FollowHandler<'_> {
         if self.following.epoch() > Epoch::of(through) {
             return self.yield_or_refuse(zxid, cx);
         }
-        // Apache sends COMMIT before it applies a transaction, and synchronizes a learner from what it has applied. An
-        // observer may not know what its master runs.
-        let may_lag =
-            self.ensemble.settings.observer || self.ensemble.voting.votes_like_apache(self.following.source());
         if may_lag && !commits.yields() {
             let since = if let Standing::LeaderLags(since) = commits.standing { since } else { now };
             if now.millis_since(since) < self.ensemble.settings.sync_ms() {

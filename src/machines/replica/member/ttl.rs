@@ -40,10 +40,7 @@ impl Member {
         if is_refused {
             cx.steps.master(|out| learners.drop_link(link, WOULD_DELETE_TTL_ZNODES, out));
         }
-        if let Role::Leading(leader) = &mut self.role {
-            if is_refused {
-                leader.note_apache(server);
-            }
+        if let Role::Leading(leader) = &self.role {
             self.ensemble.review_ttl_creates(leader, self.shared_secret.as_ref(), cx.core);
         }
         !is_refused
@@ -78,22 +75,21 @@ impl Ensemble {
         secret: Option<&SharedSecret>,
         tree: &Tree,
     ) -> Option<ServerId> {
-        let (learners, mesh) = (leader.learners(), self.voting.mesh());
+        let (learners, peers) = (leader.learners(), &leader.peers);
         let is_doubtful_link = |(link, server): &(LinkId, ServerId)| {
-            learners.is_mixed(*link) || !(learners.shows_ringkeeper(*link) || mesh.is_ringkeeper(*server) == Some(true))
+            learners.is_mixed(*link) || peers.may_run_apache(*server, learners.shown_on(*link))
         };
         if let Some((_, server)) = learners.servers().find(is_doubtful_link) {
             return Some(server);
         }
         let is_absent = |id: &ServerId| *id != self.settings.me && learners.servers().all(|(_, linked)| linked != *id);
-        let is_doubtful = |id: &ServerId| match (mesh.is_ringkeeper(*id), leader.ability_of(*id)) {
-            (Some(true), _) => false,
+        let is_doubtful = |id: &ServerId| match peers.ability(*id, Ability::Unknown) {
             // This process knows nothing of it. An observer of an observer master never connects to the leader.
-            (None, Ability::Unknown) => {
+            Ability::Unknown => {
                 let may_have_master = self.settings.observer_master_port.is_some() && !self.settings.view.is_voter(*id);
                 !may_have_master && !self.has_seen_only_ringkeeper(secret, tree)
             }
-            (_, ability) => ability <= Ability::PlainZab,
+            ability => ability == Ability::PlainZab,
         };
         self.settings.view.members.keys().copied().filter(is_absent).find(is_doubtful)
     }
@@ -111,8 +107,7 @@ impl Ensemble {
     ) -> bool {
         !self.tuning.apache_keeps_ttl_znodes
             && tree.ttl_count() > 0
-            && !learners.shows_ringkeeper(link)
-            && self.voting.mesh().is_ringkeeper(server) == Some(false)
+            && self.peers.runs_apache(server, learners.shown_on(link))
             && tree.ttl_znodes().all(|node| node.stat().czxid > last)
             && mark("Apache is not sent its first TTL znode")
     }

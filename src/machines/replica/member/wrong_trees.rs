@@ -14,7 +14,6 @@ use ringkeeper_wire::codec::comments::{LeadersTree, SyncText};
 use ringkeeper_wire::codec::trust::Trust;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
-use ringkeeper_zab::sessions::Ability;
 
 use super::Member;
 use super::ensemble::Ensemble;
@@ -119,7 +118,7 @@ impl FollowHandler<'_> {
         let Some(LeadersTree { digest, trust, .. }) = leaders.filter(|_| mark("trees are compared at NEWLEADER"))
         else {
             // Any leader but Apache checks the snapshots that it sends, so its tree is the better guess.
-            let is_apache = ensemble.leader_ability(&self.following.learner) == Ability::PlainZab;
+            let is_apache = ensemble.follows_apache(&self.following.learner);
             return if level == Trust::Differing && !is_apache { Err(ensemble.give_up_tree()) } else { Ok(()) };
         };
         let is_same = digest == own;

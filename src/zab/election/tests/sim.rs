@@ -301,7 +301,7 @@ impl World {
                 }
                 MeshEffect::Send { link, bytes } => self.send(id, link, &bytes),
                 MeshEffect::Close { link } => self.close(id, link),
-                MeshEffect::Notification { from, notification } => {
+                MeshEffect::Notification { from, notification, .. } => {
                     let now = self.now;
                     let Some((_, election)) = &mut self.node(id).machines else { return };
                     let mut effects = Vec::new();

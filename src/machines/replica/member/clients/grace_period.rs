@@ -202,8 +202,9 @@ impl Clients {
         // Several epochs may pass before this member rejoins. Its clients can continue only if the leaders of all those
         // epochs logged moves. Any voter may have led, so all must have that ability. Otherwise the clients can
         // continue in the very next epoch at the latest.
-        let may_skip_epochs = ensemble.other_voters().all(|voter| ensemble.peers.of(voter) == Ability::Full)
-            && mark("clients are held for any later epoch");
+        let may_skip_epochs =
+            ensemble.other_voters().all(|voter| ensemble.peers.ability(voter, Ability::Unknown) == Ability::Full)
+                && mark("clients are held for any later epoch");
         let last_epoch = if may_skip_epochs { ANY_LATER_EPOCH } else { lost.next() };
         let keeps_serving = self.service == Service::Everybody && !self.is_shutting_down();
         let epochs = if keeps_serving { first_epoch.map(|first| first..=last_epoch) } else { None };

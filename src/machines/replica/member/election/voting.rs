@@ -238,11 +238,6 @@ impl Voting {
 
 // The connections between election ports.
 impl Voting {
-    /// Whether the server's last vote could be Apache's. Always false if the driver stores no identity.
-    pub(crate) fn votes_like_apache(&self, server: ServerId) -> bool {
-        self.credentials.stores_identity() && self.mesh().is_ringkeeper(server) == Some(false)
-    }
-
     pub(crate) fn mesh(&self) -> &Mesh {
         &self.mesh
     }

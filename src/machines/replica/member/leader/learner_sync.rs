@@ -17,6 +17,7 @@ use ringkeeper_wire::base::{Epoch, LinkId, Zxid};
 use ringkeeper_wire::codec::comments::SyncText;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::sessions::Ability;
 use ringkeeper_zab::{CommittedLog, Learners, Plan, SyncKind};
 
 use crate::replica::core::Core;
@@ -147,8 +148,9 @@ impl LearnerSync {
         cx: &mut Context<'_>,
     ) -> Option<Zxid> {
         let settings = &ensemble.settings.catch_up;
+        let is_ringkeeper = master.learners().shown_on(link) > Ability::PlainZab;
         // A snapshot would make a ringkeeper learner disconnect its clients.
-        let avoids_snapshot = master.learners().sent_identity(link) && !settings.force_snapshot;
+        let avoids_snapshot = is_ringkeeper && !settings.force_snapshot;
         // The learner's log may end with proposals that a later epoch has dropped. A ringkeeper learner gets TRUNC to
         // the last zxid before them, followed by the transactions after it.
         let mut truncate_to = None;
@@ -161,7 +163,7 @@ impl LearnerSync {
         let last_in_common = truncate_to.unwrap_or(learner_last);
         let epoch_ends = Some(ensemble.commits.ends_for_learner(master, cx));
         // A learner without an identity trailer may be ringkeeper too, and Apache ignores the data.
-        let data = (master.learners().sent_identity(link) || mark("every learner gets the ends before a DIFF"))
+        let data = (is_ringkeeper || mark("every learner gets the ends before a DIFF"))
             .then(|| SyncText { epoch_ends, ..SyncText::default() }.encode().into());
         let with_ends = |kind, zxid| Packet { data: data.clone(), ..Packet::bare(kind, zxid) };
         let first_packet = |diff_zxid| match truncate_to {

@@ -109,7 +109,7 @@ impl Digests {
         if !is_confirmed {
             ensemble.trust.level = Trust::Differing;
         }
-        if ensemble.leader_ability(learner) == Ability::PlainZab && mark("Apache's digest is advice") {
+        if ensemble.follows_apache(learner) && mark("Apache's digest is advice") {
             if self.mismatch.is_none()
                 && let Some(left_out) = core.may_log(now)
             {
@@ -200,7 +200,7 @@ pub(crate) fn resync_if_quorum_remains(
     let Some(voters_with_leader) = following.digests.take_poll_result(is_due, cx.now.mono) else { return Ok(()) };
     let is_settled = |voter| {
         // Apache never leaves to fetch a snapshot, but it may still be synchronizing.
-        let goes_first = voter > ensemble.settings.me && ensemble.voting.mesh().is_ringkeeper(voter) != Some(false);
+        let goes_first = voter > ensemble.settings.me && !ensemble.peers.runs_apache(voter, Ability::Unknown);
         following.digests.may_have_left_at(voter, goes_first).is_none_or(|left_at| {
             cx.now.mono.millis_since(left_at) > ensemble.settings.init_ms()
                 && mark("the lowest voter also gets its turn for a snapshot")

@@ -51,9 +51,7 @@ impl LivenessHandler<'_> {
         // An Apache leader may pause for garbage collection while its kernel still accepts connections. If this server
         // left, that leader would wait for it until initLimit. So once connected to an Apache leader, start probing
         // only after `syncLimit` of silence.
-        let may_pause_for_gc = ensemble.peers.has_met_plain_zab
-            && ensemble.leader_ability(&following.learner) == Ability::PlainZab
-            && !following.learner.is_dialling();
+        let may_pause_for_gc = ensemble.follows_apache(&following.learner) && !following.learner.is_dialling();
         let needs_probe = if following.is_up_to_date() {
             false
         } else if may_pause_for_gc {

@@ -9,7 +9,7 @@ use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_wire::codec::txn::TxnHeader;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::ObserverMaster;
-use ringkeeper_zab::sessions::Ability;
+use ringkeeper_zab::sessions::{Ability, Evidence};
 
 use super::forwarding::create_session_request;
 use crate::replica::core::Core;
@@ -163,8 +163,9 @@ impl FollowHandler<'_> {
         // The answer also shows which extensions the leader supports. If it can send the author of each transaction
         // (for `ringkeeper history`), ask for that.
         writers::subscribe_to_authors(&mut following.learner, cx);
-        ensemble.peers.on_lease(terms, ensemble.settings.view.voters());
-        ensemble.peers.note(following.source(), following.learner.leader_ability());
+        let (server, ability) = (following.source(), following.learner.leader_ability());
+        ensemble.peers.note(Evidence::Lease { terms, view: &ensemble.settings.view });
+        ensemble.peers.note(Evidence::Link { server, ability, keeps_tls_ports: None });
         if !following.has_lease {
             following.has_lease = true;
             // The shards' requests for linearizable reads have waited until the leader's extensions are known.
