@@ -73,7 +73,7 @@ impl Replica {
     ) -> Ending {
         let core = &mut self.core;
         match &mut self.member {
-            _ if core.has_disk_failed() || core.is_restoring() => Ending::NotNow,
+            _ if core.has_disk_failed() || core.restore_stage().is_under_way() => Ending::NotNow,
             Some(member) => member.on_end_session(session, by, end_at, &mut Turn { core, now, out }),
             // A standalone server has no `member`, and handles the request itself.
             None if core.service() == Service::Nobody => Ending::NotNow,

@@ -8,11 +8,11 @@ use ringkeeper_state::mail::metrics::{Counter, Metrics};
 use ringkeeper_state::session::SessionTable;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_state::writers::Recorder;
-use ringkeeper_wire::base::{Instant, Origin, SessionId, Zxid};
+use ringkeeper_wire::base::{Instant, SessionId, Zxid};
 
 use super::expiry_clock::ExpiryClock;
 use super::space::Space;
-use super::{Core, ReleaseQueue, Restore, Sessions, Snapshots, SpaceWait, Storage, Telemetry};
+use super::{Core, ReleaseQueue, Restore, Sessions, Snapshots, Storage, Telemetry};
 use crate::replica::Settings;
 
 impl Core {
@@ -64,10 +64,6 @@ impl Core {
         &self.storage.snapshots.space
     }
 
-    pub(crate) fn space_wait(&self) -> SpaceWait {
-        self.space().wait()
-    }
-
     pub(crate) fn matches_disk(&self) -> bool {
         self.storage.lineage.matches_disk()
     }
@@ -76,16 +72,8 @@ impl Core {
         self.storage.failed
     }
 
-    pub(crate) fn awaits_server_list_write(&self) -> bool {
-        self.storage.awaits_server_list_write()
-    }
-
     pub(crate) fn restore_stage(&self) -> &Restore {
         &self.restore
-    }
-
-    pub(crate) fn is_restoring(&self) -> bool {
-        self.restore.is_under_way()
     }
 
     pub(crate) fn sessions(&self) -> &Sessions {
@@ -103,16 +91,6 @@ impl Core {
     #[inline]
     pub(crate) fn has_session(&self, session: SessionId) -> bool {
         self.sessions.table.contains(session)
-    }
-
-    #[inline]
-    pub(crate) fn is_evicted(&self, session: SessionId) -> bool {
-        self.sessions.is_evicted(session)
-    }
-
-    #[inline]
-    pub(crate) fn connection_of(&self, session: SessionId) -> Option<Origin> {
-        self.sessions.connection_of(session)
     }
 
     /// For the owners and deadlines of sessions, which follow the ensemble's rules. Opens and closes no session.

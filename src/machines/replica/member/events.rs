@@ -169,7 +169,7 @@ impl Member {
         self.handle(turn, |member, cx| {
             member.diagnostics.tick(&member.role, &member.ensemble, &member.stalls, cx.now);
             member.expire_sessions(cx);
-            if member.role.orders_writes() && !cx.core.is_restoring() {
+            if member.role.orders_writes() && !cx.core.restore_stage().is_under_way() {
                 cx.core.delete_expired_containers_and_ttls(cx.now);
             }
             let is_journal_needed = member.role.learners().is_some_and(|learners| learners.need_journal())

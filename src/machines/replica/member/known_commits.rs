@@ -217,7 +217,9 @@ impl Member {
     pub(super) fn note_commits(&mut self, core: &Core) {
         let committed = match &self.role {
             // During a restore, the core counts the backup as committed before any other member has it.
-            Role::Leading(leader) if leader.is_established() && !core.is_restoring() => core.committed(),
+            Role::Leading(leader) if leader.is_established() && !core.restore_stage().is_under_way() => {
+                core.committed()
+            }
             // An early commit does not count. Its leader may still send a TRUNC below it, and then repeat the proposal.
             Role::Following(following) if following.is_up_to_date() => following.committed_by_leader(),
             _ => return,

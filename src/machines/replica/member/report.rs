@@ -110,9 +110,9 @@ impl Member {
             missing_writes: self.ensemble.commits.missing(),
             trouble: if self.ensemble.commits.missing().is_some() {
                 Some(WRITES_MISSING)
-            } else if core.space_wait() >= SpaceWait::Full {
+            } else if core.space().wait() >= SpaceWait::Full {
                 Some(DISK_FULL)
-            } else if core.space_wait() == SpaceWait::AtReserve {
+            } else if core.space().wait() == SpaceWait::AtReserve {
                 Some("the server's disk is nearly full, and writes wait for a purge")
             } else if self.stalls.is_stalled() {
                 Some("the server's disk does not answer")

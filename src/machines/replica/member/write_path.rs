@@ -148,7 +148,7 @@ impl LeadHandler<'_> {
         }
         // The request restarts the session's timeout. Apache waits for the learner's next ping, which may be too late.
         // For an evicted session only the reports count, which `on_learner_touches` filters.
-        if operators_wish.is_none() && !core.is_evicted(session) {
+        if operators_wish.is_none() && !core.sessions().is_evicted(session) {
             let reported_timeout_ms = None;
             core.vouch_session(session, reported_timeout_ms);
         }

@@ -65,7 +65,7 @@ impl Member {
         // have appointed the next leader.
         let is_busy = self.stalls.is_stalled()
             || self.ensemble.membership.parked().is_some()
-            || cx.core.is_restoring()
+            || cx.core.restore_stage().is_under_way()
             || self.ensemble.voting.has_appointed_leader();
         let lost = self.data.epochs.current();
         let keeps_clients = !is_busy && mark("a deposed leader holds its clients");
@@ -147,7 +147,7 @@ impl Clients {
                 }
                 // Later writes that are still in the mailbox must be refused too.
                 self.local.release(session, origin);
-                if cx.core.connection_of(session) == Some(origin) {
+                if cx.core.sessions().connection_of(session) == Some(origin) {
                     cx.core.set_owner(session, None);
                 }
                 cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);

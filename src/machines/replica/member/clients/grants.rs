@@ -79,7 +79,8 @@ impl Grants {
     fn retry_local(&mut self, requests: &Requests, cx: &mut Context<'_>) {
         // A backup is being restored. A grant would expose the backup's zxid before it is committed, and the restore
         // ends all sessions anyway. So close the waiting connections.
-        if cx.core.is_restoring() && !self.local.is_empty() && mark("no grant leaves during a restore") {
+        if cx.core.restore_stage().is_under_way() && !self.local.is_empty() && mark("no grant leaves during a restore")
+        {
             for connect in self.local.drain(..) {
                 cx.core.answer_now(connect.origin, AnswerKind::Hangup, cx.out);
             }

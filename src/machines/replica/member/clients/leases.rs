@@ -348,7 +348,8 @@ impl Leases {
     pub(crate) fn resend_touches(&self, following: &mut Following, core: &Core) {
         let since = self.at_quorum_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
         for (session, _) in core.session_table().iter() {
-            let is_due = core.connection_of(session).is_some() && self.touches.may_be_touched_since(session, since);
+            let is_due =
+                core.sessions().connection_of(session).is_some() && self.touches.may_be_touched_since(session, since);
             if is_due && let Some(timeout_ms) = core.session_table().live_timeout_ms(session) {
                 following.touch([(session, timeout_ms)]);
             }
@@ -371,7 +372,7 @@ fn disconnect_expiring(sessions: &[SessionId], cx: &mut Context<'_>) {
     // A follower normally closes the connection when the expiry commits. Do all such queued closes now.
     let queued_hangups =
         cx.core.release_queue_mut().take_answers(|_, answer| matches!(answer.kind, AnswerKind::Hangup));
-    let owners = Vec::from_iter(sessions.iter().filter_map(|session| cx.core.connection_of(*session)));
+    let owners = Vec::from_iter(sessions.iter().filter_map(|session| cx.core.sessions().connection_of(*session)));
     for origin in queued_hangups.into_iter().map(|answer| answer.to).chain(owners) {
         cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
     }

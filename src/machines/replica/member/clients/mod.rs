@@ -174,7 +174,7 @@ impl Clients {
             && !cx.core.sessions().evicted.is_empty()
             && self.expiry.reporter.is_some_and(|link| leader.learners().is_mixed(link))
         {
-            sessions.retain(|(session, _)| !cx.core.is_evicted(*session));
+            sessions.retain(|(session, _)| !cx.core.sessions().is_evicted(*session));
         }
         for &(session, timeout_ms) in &sessions {
             if cx.core.has_session(session) {

@@ -51,7 +51,9 @@ impl Moves {
     /// closes only when the refusal commits. If an election comes first, the connection's later writes must not be
     /// resubmitted (rule O8). Marking the session as moved ensures that.
     pub(crate) fn on_write_unanswered(&mut self, session: SessionId, connection: Origin, core: &Core) {
-        if core.connection_of(session) == Some(connection) && mark("no write is resubmitted behind a refusal") {
+        if core.sessions().connection_of(session) == Some(connection)
+            && mark("no write is resubmitted behind a refusal")
+        {
             self.possibly_moved.insert(session, MoveStatus::Moved);
         }
     }
@@ -79,7 +81,7 @@ impl Moves {
     /// member no longer claims it.
     pub(crate) fn abandon(&mut self, core: &mut Core) {
         for session in std::mem::take(self).possibly_moved.into_keys() {
-            if core.connection_of(session).is_some() {
+            if core.sessions().connection_of(session).is_some() {
                 core.set_owner(session, None);
             }
         }
@@ -88,7 +90,7 @@ impl Moves {
     /// A new epoch has begun. Disconnects the sessions whose [`MoveStatus`] does not let them continue in it.
     pub(super) fn disconnect_possibly_moved(&mut self, is_epoch_planned: bool, cx: &mut Context<'_>) {
         for (session, status) in std::mem::take(&mut self.possibly_moved) {
-            let Some(origin) = cx.core.connection_of(session) else { continue };
+            let Some(origin) = cx.core.sessions().connection_of(session) else { continue };
             if is_epoch_planned && status == MoveStatus::Unknown {
                 self.possibly_moved.insert(session, status);
             } else {
@@ -103,7 +105,7 @@ impl Moves {
         if self.were_missed {
             self.were_missed = false;
             let connected_here =
-                core.session_table().iter().filter(|(session, _)| core.connection_of(*session).is_some());
+                core.session_table().iter().filter(|(session, _)| core.sessions().connection_of(*session).is_some());
             self.possibly_moved.extend(connected_here.map(|(session, _)| (session, MoveStatus::Unknown)));
         }
     }

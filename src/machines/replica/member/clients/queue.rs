@@ -101,7 +101,7 @@ impl Member {
         if self.role.leads()
             && let Some((session, handshake_timeout_ms)) = request.touch()
             && cx.core.has_session(session)
-            && !cx.core.is_evicted(session)
+            && !cx.core.sessions().is_evicted(session)
             && mark("a queued request is a touch")
         {
             cx.core.vouch_session(session, handshake_timeout_ms);

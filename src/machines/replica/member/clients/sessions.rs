@@ -34,7 +34,7 @@ impl Clients {
     /// The connection on this server that owns the session, global or local.
     #[inline]
     pub(crate) fn connection_of(&self, session: SessionId, core: &Core) -> Option<Origin> {
-        core.connection_of(session).or_else(|| self.local.owner(session))
+        core.sessions().connection_of(session).or_else(|| self.local.owner(session))
     }
 
     /// Answers a handshake for a local session, or delays it if the session is upgrading. Returns false, and does

@@ -55,7 +55,8 @@ impl Shutdown {
     /// Plans the draining. A member that still leads drains no clients, because its stop will interrupt the other
     /// members too.
     fn draining(role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> Shutdown {
-        let connections = cx.core.session_table().iter().filter_map(|(session, _)| cx.core.connection_of(session));
+        let connections =
+            cx.core.session_table().iter().filter_map(|(session, _)| cx.core.sessions().connection_of(session));
         let clients: Vec<Origin> = if role.leads() { Vec::new() } else { connections.collect() };
         let per_second = settings.drain_per_second.max(clients.len() as u64 * 1000 / DRAIN_MS_MAX);
         let group_size = (per_second * Replica::TICK_MS).div_ceil(1000).max(1) as usize;

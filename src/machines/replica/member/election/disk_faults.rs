@@ -77,7 +77,7 @@ impl Member {
                 handler.cancel_journal_read(link, JOURNAL_PURGED, cx);
             }
         }
-        if cx.core.space_wait() < SpaceWait::Stuck {
+        if cx.core.space().wait() < SpaceWait::Stuck {
             return;
         }
         self.leave_role(RoleExit::dropping_clients(DISK_FULL), cx);

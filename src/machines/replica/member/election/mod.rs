@@ -73,7 +73,7 @@ impl Member {
         let is_candidate_foreign =
             matches!(self.role, Role::Looking) && self.ensemble.voting.mesh().is_foreign(self.ensemble.voting.leader());
         if is_candidate_foreign
-            && !cx.core.awaits_server_list_write()
+            && !cx.core.storage().awaits_server_list_write()
             && mark("a vote for a foreign server is withdrawn")
         {
             self.begin_next_round(cx);
@@ -126,7 +126,7 @@ impl Member {
         let newer = self.ensemble.voting.election_mut().newer_view(from, &notification);
         if let Some(view) = newer
             && is_looking
-            && !cx.core.awaits_server_list_write()
+            && !cx.core.storage().awaits_server_list_write()
         {
             self.ensemble.activate(&view, None, cx);
             self.begin_next_round(cx);

@@ -49,7 +49,7 @@ impl DiskStalls {
         let elapsed_ms = now.millis_since(self.last_tick).min(OWN_PAUSE_MS);
         self.last_tick = now;
         let before_ms = self.longest_wait_ms();
-        let writes_files = !epochs.are_written() || core.awaits_server_list_write();
+        let writes_files = !epochs.are_written() || core.storage().awaits_server_list_write();
         // While the data is being replaced, the journal waits for a snapshot, which is not a stall.
         let writes_journal = core.journal().is_writing() && core.matches_disk();
         self.journal_wait_ms = if writes_journal { self.journal_wait_ms + elapsed_ms } else { 0 };
@@ -57,7 +57,7 @@ impl DiskStalls {
         let waited_ms = self.longest_wait_ms();
         let is_warning_due = waited_ms / WARN_EVERY_MS > before_ms / WARN_EVERY_MS;
         // A wait for space has its own messages.
-        if is_warning_due && core.space_wait() <= SpaceWait::Brief {
+        if is_warning_due && core.space().wait() <= SpaceWait::Brief {
             let disk = if self.file_wait_ms > STALL_MS { "dataDir" } else { "dataLogDir" };
             tracing::warn!(
                 code = "RK3111",

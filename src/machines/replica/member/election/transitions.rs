@@ -116,7 +116,7 @@ impl Member {
             }
         }
         // A wait for disk space may have caused a timeout that ended the role. So mention the wait in the reason.
-        let is_held_up = cx.core.space_wait() > SpaceWait::Brief && role_exit.why != DISK_FULL;
+        let is_held_up = cx.core.space().wait() > SpaceWait::Brief && role_exit.why != DISK_FULL;
         let why = role_exit.why + if is_held_up { "; its disk is full, so writes wait for a purge" } else { "" };
         let why = why.as_str();
         tracing::warn!(

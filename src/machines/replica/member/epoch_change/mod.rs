@@ -70,7 +70,7 @@ impl Member {
             return;
         }
         let next = Epoch(leader.next_epoch());
-        if cx.core.is_restoring() {
+        if cx.core.restore_stage().is_under_way() {
             if let Some(next) = self.restore_before(next, cx) {
                 let successor = None; // Only this server has the backup, so it leads on.
                 self.restart_role(next, successor, cx);

@@ -60,7 +60,7 @@ impl EpochChange {
 
     /// Whether the leader must answer all requests now, so that its epoch can end.
     pub(crate) fn is_epoch_ending(&self, core: &Core) -> bool {
-        self.is_planned() || core.is_restoring()
+        self.is_planned() || core.restore_stage().is_under_way()
     }
 
     /// Whether a successor has been asked within this time.

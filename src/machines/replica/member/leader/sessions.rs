@@ -40,7 +40,7 @@ impl LeadHandler<'_> {
         if wants_new_session {
             return cx.core.connect(connect, cx.now);
         }
-        if cx.core.is_evicted(session) {
+        if cx.core.sessions().is_evicted(session) {
             return cx.core.answer_after_commit(origin, AnswerKind::Hangup); // Rule X3.
         }
         let is_alive = cx.core.renew_session(session, timeout_ms);
@@ -53,7 +53,7 @@ impl LeadHandler<'_> {
         cx.core.log_raised_timeout(session, timeout_ms, cx.now);
         // Rule O2: log every move, so that the client's previous member closes its old connection. This includes a
         // client that was last seen here, because it may have used another member under a newer leader since.
-        let comes_from_elsewhere = cx.core.connection_of(session).is_none();
+        let comes_from_elsewhere = cx.core.sessions().connection_of(session).is_none();
         if comes_from_elsewhere || mark("a leader logs every reconnection") {
             cx.core.log_move(session, cx.now);
         }
@@ -70,7 +70,7 @@ impl LeadHandler<'_> {
         let core = &mut *cx.core;
         core.count(Counter::RevalidateCount);
         // Rule X3: a learner that still has the session takes a refusal as a reason to close the connection.
-        let valid = !core.is_evicted(session) && core.renew_session(session, timeout_ms);
+        let valid = !core.sessions().is_evicted(session) && core.renew_session(session, timeout_ms);
         if valid {
             core.log_raised_timeout(session, timeout_ms, cx.now);
             core.transfer_session(session, Owner::Learner(link));

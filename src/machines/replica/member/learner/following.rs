@@ -208,7 +208,7 @@ impl Following {
 
     /// Answers the waiting pings. Does nothing while a list of servers is being written.
     pub(crate) fn answer_pings(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
-        if !cx.core.awaits_server_list_write() {
+        if !cx.core.storage().awaits_server_list_write() {
             for zxid in std::mem::take(&mut self.unanswered_pings) {
                 self.pong(zxid, settings, cx);
             }

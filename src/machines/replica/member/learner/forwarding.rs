@@ -231,7 +231,7 @@ impl FollowHandler<'_> {
 /// move, or if `connection` has lost its session.
 fn is_of_connection(header: &TxnHeader, connection: Origin, core: &Core) -> bool {
     let has_lost_session = core.has_session(header.session)
-        && core.connection_of(header.session) != Some(connection)
+        && core.sessions().connection_of(header.session) != Some(connection)
         && mark("the write of a former connection answers no sync");
     header.cxid != MOVE_XID && !has_lost_session
 }

@@ -105,7 +105,7 @@ impl Synchronization {
     pub(crate) fn persist_then_ack(&self, learner: &mut Learner, cx: &mut Context<'_>) {
         let Context { core, now, out, steps } = cx;
         // A new list of servers must be durable before the acknowledgement, like the data.
-        if !learner.is_settling() || core.awaits_server_list_write() {
+        if !learner.is_settling() || core.storage().awaits_server_list_write() {
             return;
         }
         match core.durable() {
