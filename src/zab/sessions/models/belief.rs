@@ -61,7 +61,7 @@ enum Rule {
 
 /// The serving member's position in the ensemble.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-enum Seat {
+enum Position {
     /// It does not form a quorum with the leader: an observer, or a follower among five voters.
     #[default]
     Outside,
@@ -71,16 +71,16 @@ enum Seat {
     Leading,
 }
 
-const OUTSIDE: &[Seat] = &[Seat::Outside];
-const THREE_VOTERS: &[Seat] = &[Seat::MakesQuorum, Seat::Leading];
+const OUTSIDE: &[Position] = &[Position::Outside];
+const THREE_VOTERS: &[Position] = &[Position::MakesQuorum, Position::Leading];
 
 #[derive(Clone, Copy, Debug)]
 struct Belief {
     without: Option<Rule>,
     /// In steps.
     timeout: u8,
-    /// The seats between which moves and elections take the session.
-    seats: &'static [Seat],
+    /// The positions between which moves and elections take the session.
+    positions: &'static [Position],
 }
 
 /// Whom the member reports to.
@@ -88,7 +88,7 @@ struct Belief {
 enum Link {
     #[default]
     Leader,
-    /// To a leader that has been replaced. It still answers a member that is [`Seat::Outside`].
+    /// To a leader that has been replaced. It still answers a member that is [`Position::Outside`].
     Deposed,
 }
 
@@ -102,7 +102,7 @@ struct State {
     reported: u8,
     lease_confirmed: u8,
     link: Link,
-    seat: Seat,
+    position: Position,
     /// A touch is not reported yet.
     has_unreported_touch: bool,
     /// The first touch that no quorum has.
@@ -127,7 +127,7 @@ enum Step {
     Touch,
     Request,
     Event,
-    Move(Seat),
+    Move(Position),
     Report {
         is_answered: bool,
     },
@@ -136,7 +136,7 @@ enum Step {
     PauseRelays,
     PingRound,
     Elect,
-    Join(Seat),
+    Join(Position),
     Expire,
 }
 
@@ -167,7 +167,7 @@ impl Belief {
         let stopped = is_silent.then(|| served(s.heard));
         let is_over = |touched, known_to, until| earliest_expiry(at(touched), known_to, until, self.timeout_ms()) <= 0;
         let leader = KnownTo::Leader { unleased_ms: 0 };
-        if s.link == Link::Leader && s.seat == Seat::Leading {
+        if s.link == Link::Leader && s.position == Position::Leading {
             let has_all_touches = s.heard == 0 && !s.has_unreported_touch;
             // E1 and the extra second of E2 do not apply to the leader's own connections.
             let is_due = if let Some(began) = s.began {
@@ -205,25 +205,25 @@ impl Belief {
             s.heard = 0;
             if std::mem::take(&mut s.has_unreported_touch) {
                 // A shard reports the time of a touch. A learner does not, so its touch counts as happening now.
-                s.known = if s.seat == Seat::Leading { s.touched } else { 0 };
+                s.known = if s.position == Position::Leading { s.touched } else { 0 };
                 s.began = None;
             }
         }
         if !is_answered {
             return;
         }
-        match s.seat {
-            Seat::Outside if self.has(Rule::AgeZeroNeedsQuorum) => self.renew_from_pings(s),
-            Seat::Outside => self.renew_at_age_zero(s),
+        match s.position {
+            Position::Outside if self.has(Rule::AgeZeroNeedsQuorum) => self.renew_from_pings(s),
+            Position::Outside => self.renew_at_age_zero(s),
             // Among three voters, a new leader needs this follower or the old leader, so the old epoch has no lease.
-            Seat::MakesQuorum if s.link == Link::Deposed && self.has(Rule::ElectorLeavesEpoch) => {}
-            Seat::MakesQuorum => {
+            Position::MakesQuorum if s.link == Link::Deposed && self.has(Rule::ElectorLeavesEpoch) => {}
+            Position::MakesQuorum => {
                 self.renew_at_age_zero(s);
                 if self.has(Rule::BothRecordTouch) {
                     s.shared = s.shared.min(s.touched.max(s.known));
                 }
             }
-            Seat::Leading => {} // Only a round of pings renews its lease.
+            Position::Leading => {} // Only a round of pings renews its lease.
         }
     }
 
@@ -249,7 +249,7 @@ impl Belief {
         s.shared = if self.has(Rule::RelaysTouches) && !s.is_paused { s.known } else { s.shared };
         if s.link == Link::Leader {
             s.unshared = s.unshared.filter(|_| s.has_unreported_touch).map(|age| age.min(s.heard));
-            if s.seat == Seat::Leading {
+            if s.position == Position::Leading {
                 self.renew_from_pings(s);
             }
         }
@@ -266,7 +266,7 @@ impl Model for Belief {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        self.seats.iter().map(|&seat| State { seat, ..State::default() }).collect()
+        self.positions.iter().map(|&position| State { position, ..State::default() }).collect()
     }
 
     fn actions(&self, s: &State, steps: &mut Vec<Step>) {
@@ -287,11 +287,11 @@ impl Model for Belief {
         steps.extend([true, false].map(|is_answered| Step::Report { is_answered }));
         steps.extend(self.may_serve(s).then_some(Step::Request));
         steps.extend((self.may_serve(s) && !is_quiet).then_some(Step::Event));
-        for &seat in self.seats {
-            steps.push(Step::Move(seat));
+        for &position in self.positions {
+            steps.push(Step::Move(position));
             // The member can become the new leader only at the moment of the election.
-            if s.link == Link::Deposed && (seat != Seat::Leading || s.began == Some(0)) {
-                steps.push(Step::Join(seat));
+            if s.link == Link::Deposed && (position != Position::Leading || s.began == Some(0)) {
+                steps.push(Step::Join(position));
             }
         }
         steps.extend(self.may_expire(s).then_some(Step::Expire));
@@ -305,9 +305,9 @@ impl Model for Belief {
                 (s.answered, s.touched, s.has_unreported_touch, s.unshared) = (0, 0, true, s.unshared.or(Some(0)))
             }
             Step::Event => s.answered = 0,
-            Step::Move(seat) => {
+            Step::Move(position) => {
                 s = State {
-                    seat,
+                    position,
                     shared: s.shared,
                     is_paused: s.is_paused,
                     confirmed: s.confirmed,
@@ -338,8 +338,8 @@ impl Model for Belief {
                 (s.link, s.known, s.began, s.confirmed) = (Link::Deposed, s.shared, Some(0), 0);
             }
             // The member repeats the touches that no quorum has.
-            Step::Join(seat) => {
-                s.seat = seat;
+            Step::Join(position) => {
+                s.position = position;
                 s.link = Link::Leader;
                 s.has_unreported_touch = s.unshared.is_some();
                 self.report(&mut s, false);
@@ -358,16 +358,16 @@ impl Model for Belief {
                 s.is_expired && s.began == Some(0)
             }),
         ];
-        if self.seats == THREE_VOTERS {
+        if self.positions == THREE_VOTERS {
             properties.extend([
                 Property::sometimes("a follower serves though no ping is answered", |it: &Belief, s: &State| {
-                    s.seat == Seat::MakesQuorum && s.answered == 0 && s.confirmed > it.timeout / 3
+                    s.position == Position::MakesQuorum && s.answered == 0 && s.confirmed > it.timeout / 3
                 }),
                 Property::sometimes("a deposed leader serves", |it: &Belief, s: &State| {
-                    s.seat == Seat::Leading && s.link == Link::Deposed && s.began == Some(1) && it.may_serve(s)
+                    s.position == Position::Leading && s.link == Link::Deposed && s.began == Some(1) && it.may_serve(s)
                 }),
                 Property::sometimes("a leader ends the session of its own client", |_, s: &State| {
-                    s.seat == Seat::Leading && s.link == Link::Leader && s.is_expired
+                    s.position == Position::Leading && s.link == Link::Leader && s.is_expired
                 }),
             ]);
         }
@@ -379,7 +379,7 @@ impl Model for Belief {
 #[ignore = "exhaustive"]
 fn no_client_believes_in_an_expired_session() {
     for timeout in if is_large() { [9, 12] } else { [3, 6] } {
-        must_hold(Belief { without: None, timeout, seats: OUTSIDE });
+        must_hold(Belief { without: None, timeout, positions: OUTSIDE });
     }
 }
 
@@ -388,20 +388,20 @@ fn no_client_believes_in_an_expired_session() {
 fn no_client_of_three_voters_believes_in_an_expired_session() {
     let timeouts: &[u8] = if is_large() { &[9] } else { &[3, 6] };
     for &timeout in timeouts {
-        must_hold(Belief { without: None, timeout, seats: THREE_VOTERS });
+        must_hold(Belief { without: None, timeout, positions: THREE_VOTERS });
     }
 }
 
 #[test]
 fn each_rule_of_three_voters_is_needed() {
-    for (rule, seats) in [
+    for (rule, positions) in [
         (Rule::AgeZeroNeedsQuorum, OUTSIDE),
-        (Rule::ElectorLeavesEpoch, &[Seat::MakesQuorum]),
-        (Rule::BothRecordTouch, &[Seat::MakesQuorum]),
-        (Rule::ExpiryWaitsForShards, &[Seat::Leading]),
-        (Rule::LeaseNeedsSharing, &[Seat::Leading]),
+        (Rule::ElectorLeavesEpoch, &[Position::MakesQuorum]),
+        (Rule::BothRecordTouch, &[Position::MakesQuorum]),
+        (Rule::ExpiryWaitsForShards, &[Position::Leading]),
+        (Rule::LeaseNeedsSharing, &[Position::Leading]),
     ] {
-        must_break(Belief { without: Some(rule), timeout: 3, seats }, NO_EARLY_EXPIRY);
+        must_break(Belief { without: Some(rule), timeout: 3, positions }, NO_EARLY_EXPIRY);
     }
 }
 
@@ -418,6 +418,6 @@ fn each_rule_is_needed() {
         RelaysTouches,
         WaitsForAbsentMember,
     ]) {
-        must_break(Belief { without: Some(rule), timeout: 6, seats: OUTSIDE }, NO_EARLY_EXPIRY);
+        must_break(Belief { without: Some(rule), timeout: 6, positions: OUTSIDE }, NO_EARLY_EXPIRY);
     }
 }

@@ -66,11 +66,11 @@ impl Model for HandOver {
         s.now = s.now.plus_ms(if step == Step::Wait { 250 } else { 0 });
         s.has_resumed = matches!(step, Step::Begin(_));
         for member in [&mut s.crashed, &mut s.planned] {
-            member.take_if(|hold| {
+            member.take_if(|grace| {
                 if step == Step::LoseCandidate {
-                    marks::record(self.0, || hold.on_plan_failed());
+                    marks::record(self.0, || grace.on_plan_failed());
                 }
-                hold.is_over(s.now) || matches!(step, Step::Begin(epoch) if !hold.leads_to(Epoch(epoch)))
+                grace.is_over(s.now) || matches!(step, Step::Begin(epoch) if !grace.leads_to(Epoch(epoch)))
             });
         }
         Some(s)
