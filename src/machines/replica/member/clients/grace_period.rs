@@ -65,7 +65,7 @@ impl Member {
         // have appointed the next leader.
         let is_busy = self.stalls.is_stalled()
             || self.ensemble.membership.parked().is_some()
-            || cx.core.is_restoring()
+            || cx.core.restore_stage().is_under_way()
             || self.ensemble.voting.has_appointed_leader();
         let lost = self.data.epochs.current();
         let keeps_clients = !is_busy && mark("a deposed leader holds its clients");
@@ -147,7 +147,7 @@ impl Clients {
                 }
                 // Later writes that are still in the mailbox must be refused too.
                 self.local.release(session, origin);
-                if cx.core.connection_of(session) == Some(origin) {
+                if cx.core.sessions().connection_of(session) == Some(origin) {
                     cx.core.set_owner(session, None);
                 }
                 cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
@@ -202,8 +202,9 @@ impl Clients {
         // Several epochs may pass before this member rejoins. Its clients can continue only if the leaders of all those
         // epochs logged moves. Any voter may have led, so all must have that ability. Otherwise the clients can
         // continue in the very next epoch at the latest.
-        let may_skip_epochs = ensemble.other_voters().all(|voter| ensemble.peers.of(voter) == Ability::Full)
-            && mark("clients are held for any later epoch");
+        let may_skip_epochs =
+            ensemble.other_voters().all(|voter| ensemble.peers.ability(voter, Ability::Unknown) == Ability::Full)
+                && mark("clients are held for any later epoch");
         let last_epoch = if may_skip_epochs { ANY_LATER_EPOCH } else { lost.next() };
         let keeps_serving = self.service == Service::Everybody && !self.is_shutting_down();
         let epochs = if keeps_serving { first_epoch.map(|first| first..=last_epoch) } else { None };

@@ -73,7 +73,7 @@ impl Member {
         let is_candidate_foreign =
             matches!(self.role, Role::Looking) && self.ensemble.voting.mesh().is_foreign(self.ensemble.voting.leader());
         if is_candidate_foreign
-            && !cx.core.awaits_server_list_write()
+            && !cx.core.storage().awaits_server_list_write()
             && mark("a vote for a foreign server is withdrawn")
         {
             self.begin_next_round(cx);
@@ -97,7 +97,10 @@ impl Member {
             }
             MeshEffect::Send { link, bytes } => cx.out.peer.push(PeerEffect::Send { link, bytes }),
             MeshEffect::Close { link } => self.close_link(link, cx.out),
-            MeshEffect::Notification { from, notification } => self.on_notification(from, notification, cx),
+            MeshEffect::Notification { from, notification, has_trailer } => {
+                self.note_vote(from, has_trailer);
+                self.on_notification(from, notification, cx);
+            }
             MeshEffect::Gone { voters } => {
                 cx.steps.election(|out| self.ensemble.voting.election_mut().on_unreachable(voters, cx.now.mono, out))
             }
@@ -123,7 +126,7 @@ impl Member {
         let newer = self.ensemble.voting.election_mut().newer_view(from, &notification);
         if let Some(view) = newer
             && is_looking
-            && !cx.core.awaits_server_list_write()
+            && !cx.core.storage().awaits_server_list_write()
         {
             self.ensemble.activate(&view, None, cx);
             self.begin_next_round(cx);
