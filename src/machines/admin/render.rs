@@ -175,13 +175,8 @@ pub(super) struct Totals<'a> {
 
 impl<'a> Totals<'a> {
     pub(super) fn of(report: &'a Report) -> Totals<'a> {
-        static NO_TREE: TreeReport = TreeReport {
-            znode_count: 0,
-            ephemeral_count: 0,
-            approximate_data_size_bytes: 0,
-            ephemerals: Vec::new(),
-            quotas: Vec::new(),
-        };
+        static NO_TREE: TreeReport =
+            TreeReport { znode_count: 0, ephemeral_count: 0, approximate_data_size_bytes: 0, ephemerals: Vec::new() };
         let mut latency_ms = Summary::default();
         report.shards.iter().for_each(|shard| latency_ms.merge(&shard.latency_ms));
         let mut response_sizes = Sizes::default();

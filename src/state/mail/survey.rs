@@ -88,8 +88,6 @@ pub struct TreeReport {
     pub approximate_data_size_bytes: u64,
     /// Filled for `Dump`: sorted by session.
     pub ephemerals: Vec<(SessionId, Vec<Box<str>>)>,
-    /// Always empty, because only the replica knows the quotas. See [`ReplicaReport::quotas`].
-    pub quotas: Vec<QuotaReport>,
 }
 
 /// One quota, as the gauges of parity Q-14 show it.
@@ -283,7 +281,6 @@ pub struct MemberReport {
     pub epoch: i64,
     /// The number of voters.
     pub quorum_size: u64,
-    pub election_ms: u64,
     /// The last elections, the oldest first.
     pub elections: Arc<Vec<ElectionReport>>,
     /// The last [`SIGHTINGS_KEPT`], in the order in which they were recorded.
@@ -298,7 +295,6 @@ pub struct MemberReport {
     pub observes: bool,
     /// The sessions with their timeouts in milliseconds. Filled for `Dump`, except on the leader.
     pub sessions: Vec<(SessionId, i32)>,
-    pub pending_proposals: u64,
     /// Filled on a leader.
     pub leading: Option<LeadingReport>,
     /// A problem that makes this member unreliable, even if it leads or follows.

@@ -89,7 +89,6 @@ impl Member {
             is_leaving: self.clients.is_shutting_down(),
             epoch: epoch.0,
             quorum_size: self.ensemble.settings.view.voters().count() as u64,
-            election_ms: self.ensemble.voting.last_election_ms(),
             elections: self.diagnostics.elections(),
             sightings: self.diagnostics.sightings(),
             leader: as_learner.map(|following| following.source()),
@@ -101,10 +100,6 @@ impl Member {
             },
             observes: self.ensemble.settings.observer,
             sessions: if lists_sessions { core.session_table().iter().collect() } else { Vec::new() },
-            pending_proposals: match as_leader {
-                Some(leader) => leader.outstanding_count() as u64,
-                None => self.clients.requests.outstanding_count() as u64,
-            },
             leading: as_leader.map(|leader| leading(leader, core.telemetry().proposal_sizes, now)),
             disk_lags_at: disk_lags.then_some(on_disk),
             missing_writes: self.ensemble.commits.missing(),

@@ -295,7 +295,7 @@ impl Requests {
                 .iter()
                 .filter(|it| matches!(it.state, State::Held | State::Sent | State::Overtaken(_)))
                 .count(),
-            self.outstanding_count() + self.handshakes.values().map(VecDeque::len).sum::<usize>(),
+            self.write_count + self.syncs.len() + self.handshakes.values().map(VecDeque::len).sum::<usize>(),
             "the indexes have exactly what the leader has yet to answer"
         );
     }
@@ -447,10 +447,5 @@ impl Requests {
     pub(crate) fn is_superseded(&self, session: SessionId, sender: Requester) -> bool {
         let latest = self.handshakes.get(&session).and_then(VecDeque::back);
         latest.is_some_and(|id| matches!(&self.get(*id).request, Request::Handshake(new) if new.requester != sender))
-    }
-
-    /// How many forwarded requests are unanswered, for the operator.
-    pub(crate) fn outstanding_count(&self) -> usize {
-        self.write_count + self.syncs.len()
     }
 }

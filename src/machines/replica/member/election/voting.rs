@@ -44,8 +44,6 @@ pub(crate) struct Voting {
     appointed_leader: Option<ServerId>,
     /// When this server last began to vote.
     looking_since: Instant,
-    /// How long the last election took.
-    took_ms: u64,
     /// This server does not look for a leader before this.
     paused_until: Instant,
     /// The rate limit for attempts to take a role. Each lost role adds [`ATTEMPT_INTERVAL_MS`] to this time. Attempts
@@ -70,7 +68,6 @@ impl Voting {
             link_ids: LinkIds::default(),
             appointed_leader: None,
             looking_since: now,
-            took_ms: 0,
             paused_until: now,
             rate_limit_horizon: now,
             digest_mismatches: BTreeMap::new(),
@@ -95,10 +92,6 @@ impl Voting {
     /// The time since this server last began to vote.
     pub(crate) fn looking_ms(&self, now: Instant) -> u64 {
         now.millis_since(self.looking_since)
-    }
-
-    pub(crate) fn last_election_ms(&self) -> u64 {
-        self.took_ms
     }
 
     /// Begins to vote. `last` proves the last zxid on disk, which is 0 for an empty disk. It is `None` if the disk
@@ -162,10 +155,10 @@ impl Voting {
     }
 
     pub(crate) fn on_decided(&mut self, leader: ServerId, cx: &mut Context<'_>) {
-        self.took_ms = self.looking_ms(cx.now.mono);
-        cx.core.metrics().add(Basic::ElectionTime, self.took_ms);
+        let took_ms = self.looking_ms(cx.now.mono);
+        cx.core.metrics().add(Basic::ElectionTime, took_ms);
         self.mesh.set_looking(false);
-        tracing::info!(leader = %leader, took_ms = self.took_ms, "elected");
+        tracing::info!(leader = %leader, took_ms, "elected");
     }
 
     pub(crate) fn on_epoch_begun(&mut self, epoch: Epoch) {
