@@ -219,11 +219,6 @@ impl EnsembleSettings {
         ]
     }
 
-    /// The addresses that this server names in its preamble on election ports.
-    pub fn own_election_addresses(&self) -> Vec<PeerAddress> {
-        self.own().election_addresses()
-    }
-
     /// Whether this server logs transactions. With reconfiguration an observer always logs, because it may become a
     /// voter.
     pub(super) fn writes_journal(&self) -> bool {

@@ -185,7 +185,7 @@ mod tests {
         assert_eq!((settings.tick_ms, limits.cnx_ms, limits.preamble_ms), (2000, 700, 10_000));
         assert_eq!((settings.catch_up.commit_log_count, settings.catch_up.snapshot_size_factor), (500, Some(0.33)));
         let own = PeerAddress { host: "2001:db8::2".into(), port: 3889 };
-        assert_eq!(settings.own_election_addresses(), [own]);
+        assert_eq!(settings.own().election_addresses(), [own]);
         // The client address comes from the member's own `server.N` line.
         assert_eq!(config.client.client_addr, Some("127.0.0.1:2182".parse().unwrap()));
     }

@@ -44,8 +44,10 @@ impl Core {
         self.zxids.released
     }
 
+    /// Proof of the last durable zxid, which is required to acknowledge or vote. `None` while memory and disk have
+    /// different lineages.
     pub(crate) fn durable(&self) -> Option<Durable> {
-        self.storage.durable()
+        self.storage.journal.durable().filter(|_| self.matches_disk())
     }
 
     pub(crate) fn storage(&self) -> &Storage {

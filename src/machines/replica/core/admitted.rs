@@ -19,11 +19,6 @@ use super::Core;
 pub(crate) struct Admitted<'a>(Txn<'a>);
 
 impl<'a> Admitted<'a> {
-    /// `None` if its log entry would be longer than `bytes_max`.
-    fn new(txn: Txn<'a>, bytes_max: usize) -> Option<Admitted<'a>> {
-        (txn.entry_bytes() <= bytes_max).then_some(Admitted(txn))
-    }
-
     // Transactions of these kinds are always short.
 
     pub(crate) fn error(code: ErrorCode) -> Admitted<'a> {
@@ -45,8 +40,9 @@ impl<'a> Admitted<'a> {
 }
 
 impl Core {
+    /// `None` if the log entry of `txn` would be longer than `record_bytes_max`.
     pub(crate) fn admit<'a>(&self, txn: Txn<'a>) -> Option<Admitted<'a>> {
-        Admitted::new(txn, self.settings.record_bytes_max)
+        (txn.entry_bytes() <= self.settings.record_bytes_max).then_some(Admitted(txn))
     }
 
     /// A client's request makes a transaction that is too long for the log. Returns the error for the client.

@@ -107,20 +107,19 @@ impl Capacity {
     /// A client's write does not fit. Returns the error for the client.
     #[cold]
     pub(super) fn on_tree_full(&mut self, session: SessionId, now: Now) -> ErrorCode {
-        let capacity = self;
-        capacity.refused_write_count += 1;
-        if let Some(left_out) = capacity.refusal_throttle.allow(now.mono) {
+        self.refused_write_count += 1;
+        if let Some(left_out) = self.refusal_throttle.allow(now.mono) {
             tracing::warn!(
                 code = "RK2402",
                 %session,
                 left_out,
-                limit_mib = capacity.limit.bytes >> 20,
+                limit_mib = self.limit.bytes >> 20,
                 "the tree is full: a write that would make it larger is refused with {:?}. Delete znodes, or give the server \
                  more memory (ringkeeper.treeMemoryMb)",
-                capacity.limit.error
+                self.limit.error
             );
         }
-        capacity.limit.error
+        self.limit.error
     }
 
     /// Warns of a tree that is near its limit, or beyond it.

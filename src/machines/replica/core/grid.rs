@@ -42,7 +42,7 @@ fn core_in_state(state_name: &str) -> (Core, Effects) {
     let (mut core, mut out) = (booted.replica.core, booted.effects);
     run_disk_effects(&mut core, &mut out, |_| true);
     match state_name {
-        "Reading" => core.storage.request_reload(Reload::All, &core.settings, &mut out),
+        "Reading" => core.request_reload(Reload::All, &mut out),
         "Unwritten" | "Writing" | "Naming" | "Named" => core.replace(state(&core), &mut out),
         _ => {}
     }
@@ -88,7 +88,7 @@ fn outcome(state_name: &str, event: &str) -> String {
 fn apply_event(core: &mut Core, event: &str, out: &mut Effects) {
     let last = core.zxids.proposed;
     match event {
-        "read" => core.storage.request_reload(Reload::All, &core.settings, out),
+        "read" => core.request_reload(Reload::All, out),
         "restored" => core.restore(state(core), out),
         "replaced" => core.replace(state(core), out),
         "publish" => core.disk().replace_on_disk(0, at(0), out),

@@ -18,7 +18,7 @@
 //!
 //! The server acknowledges, votes, starts regular snapshots and purges only in *Same*. `grid.rs` lists all transitions.
 
-use crate::replica::{Effects, ReadEffect, Reload, Settings};
+use crate::replica::{Effects, ReadEffect, Reload};
 use ringkeeper_state::journal::{DiskEffect, JournalProgress, Reach, SegmentId, Succession};
 use ringkeeper_state::mail::{self, ToShard};
 use ringkeeper_wire::base::{Epoch, Now, ShardId, Zxid};
@@ -77,25 +77,6 @@ impl LineageState {
 }
 
 impl Storage {
-    /// Asks the driver for a state that is on disk.
-    pub(crate) fn request_reload(&mut self, what: Reload, settings: &Settings, out: &mut Effects) {
-        assert!(
-            matches!(self.lineage, LineageState::Same | LineageState::Unwritten),
-            "the disk is read again while it is {:?}",
-            self.lineage
-        );
-        self.lineage = LineageState::Reading;
-        let last = (!self.is_damaged()).then(|| self.journal.last_durable());
-        out.reads.push(ReadEffect::Reload(Box::new(ReloadOrder { what, last, settings: settings.clone() })));
-    }
-
-    /// Reloads the state from disk if an aborted synchronization has left part of a new lineage in memory.
-    pub(crate) fn reload_if_disk_differs(&mut self, settings: &Settings, out: &mut Effects) {
-        if matches!(self.lineage, LineageState::Unwritten) {
-            self.request_reload(Reload::All, settings, out);
-        }
-    }
-
     /// Keeps a copy of the old files. Call right before [`DiskHandler::replace_on_disk`] if the new lineage lacks data
     /// that is on disk.
     pub(crate) fn set_old_files_aside(&self, out: &mut Effects) {
@@ -170,6 +151,25 @@ impl Storage {
 }
 
 impl Core {
+    /// Asks the driver for a state that is on disk.
+    pub(crate) fn request_reload(&mut self, what: Reload, out: &mut Effects) {
+        assert!(
+            matches!(self.storage.lineage, LineageState::Same | LineageState::Unwritten),
+            "the disk is read again while it is {:?}",
+            self.storage.lineage
+        );
+        self.storage.lineage = LineageState::Reading;
+        let last = (!self.storage.is_damaged()).then(|| self.storage.journal.last_durable());
+        out.reads.push(ReadEffect::Reload(Box::new(ReloadOrder { what, last, settings: self.settings.clone() })));
+    }
+
+    /// Reloads the state from disk if an aborted synchronization has left part of a new lineage in memory.
+    pub(crate) fn reload_if_disk_differs(&mut self, out: &mut Effects) {
+        if matches!(self.storage.lineage, LineageState::Unwritten) {
+            self.request_reload(Reload::All, out);
+        }
+    }
+
     /// Replaces the state in memory with one that was read from the disk.
     pub(crate) fn restore(&mut self, state: State, out: &mut Effects) {
         assert!(

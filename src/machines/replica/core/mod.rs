@@ -180,9 +180,9 @@ impl Core {
             ToReplica::Connect(connect) => self.on_connect(&connect, now, out),
             ToReplica::Barrier { .. } => unreachable!("the shards of a standalone server have every committed write"),
             // A connection has closed.
-            ToReplica::Gone { origin, session } => self.sessions.on_gone(session, origin),
+            ToReplica::Gone { origin, session } => self.on_gone(session, origin),
             // A shard reports which sessions' clients were active, which restarts their timeouts.
-            ToReplica::Heard { shard, sessions, through } => self.sessions.on_touches(shard, &sessions, through),
+            ToReplica::Heard { shard, sessions, through } => self.on_touches(shard, &sessions, through),
             ToReplica::KeeperWord { origin, word } => self.on_keeper_word(origin, word, out),
             ToReplica::TurnedAway(_) => {} // Happens only during a restore, which is logged anyway.
             ToReplica::Slow(requests) => self.telemetry.on_slow(requests, OrderedBy::ThisServer, now.mono),
@@ -239,7 +239,7 @@ impl Core {
         self.disk().manage_standalone_space(now, out);
         // A start treats a corrupt last batch as a torn, unacknowledged write, and drops it. So an idle server appends
         // an empty batch. Corruption of the last real batch is then reported as damage.
-        self.storage.seal_when_idle(now, out);
+        self.seal_when_idle(now, out);
         self.on_turn_end(now, out);
     }
 

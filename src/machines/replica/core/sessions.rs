@@ -278,12 +278,20 @@ impl Core {
         self.sessions.evicted.remove(&session);
     }
 
+    /// Restarts the timeouts of these sessions, each from when its client was last active. Their shard has read all
+    /// input that had arrived by `through`.
     pub(crate) fn on_touches(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
-        self.sessions.on_touches(shard, sessions, through);
+        for (session, last_seen) in sessions {
+            self.sessions.table.hear(*session, self.sessions.clock.at(*last_seen));
+        }
+        self.sessions.clock.confirm(shard, through);
     }
 
+    /// Handles a closed connection. Its session has no owner until the client reconnects or the session expires.
     pub(crate) fn on_gone(&mut self, session: SessionId, origin: Origin) {
-        self.sessions.on_gone(session, origin);
+        if self.sessions.connection_of(session) == Some(origin) {
+            self.sessions.table.set_owner(session, None);
+        }
     }
 }
 
@@ -367,21 +375,5 @@ impl Sessions {
     #[inline]
     pub(crate) fn connection_of(&self, session: SessionId) -> Option<Origin> {
         self.table.owner(session).and_then(Owner::conn)
-    }
-
-    /// Restarts the timeouts of these sessions, each from when its client was last active. Their shard has read all
-    /// input that had arrived by `through`.
-    pub(crate) fn on_touches(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
-        for (session, last_seen) in sessions {
-            self.table.hear(*session, self.clock.at(*last_seen));
-        }
-        self.clock.confirm(shard, through);
-    }
-
-    /// Handles a closed connection. Its session has no owner until the client reconnects or the session expires.
-    pub(crate) fn on_gone(&mut self, session: SessionId, origin: Origin) {
-        if self.connection_of(session) == Some(origin) {
-            self.table.set_owner(session, None);
-        }
     }
 }

@@ -5,14 +5,14 @@ use ringkeeper_state::journal::{BatchId, Durable, Journal};
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::room::RoomOrder;
 use ringkeeper_state::tree::Tree;
-use ringkeeper_wire::base::{Epoch, Now, Zxid};
+use ringkeeper_wire::base::{Now, Zxid};
 
 use super::sessions::Sessions;
 use super::snapshots::Snapshots;
 use super::telemetry::Telemetry;
 use super::truncation::Rewinding;
 use super::{Core, LineageState, Restore, Unreadable, Zxids};
-use crate::replica::{Effects, Halt, Reload, Settings};
+use crate::replica::{Effects, Halt, Settings};
 
 /// The files of a replica, and how they relate to its memory.
 pub(crate) struct Storage {
@@ -78,16 +78,13 @@ impl Core {
         self.storage.run_regular_purge_when_due(self.zxids.committed, now, out);
     }
 
+    /// Appends an empty batch to an idle journal. A start drops a corrupt last batch as a torn write. With an empty
+    /// batch after it, corruption of the last real batch is reported as damage instead. Does nothing while the state is
+    /// being reloaded from disk.
     pub(crate) fn seal_when_idle(&mut self, now: Now, out: &mut Effects) {
-        self.storage.seal_when_idle(now, out);
-    }
-
-    pub(crate) fn request_reload(&mut self, what: Reload, out: &mut Effects) {
-        self.storage.request_reload(what, &self.settings, out);
-    }
-
-    pub(crate) fn reload_if_disk_differs(&mut self, out: &mut Effects) {
-        self.storage.reload_if_disk_differs(&self.settings, out);
+        if !self.storage.failed && !matches!(self.storage.lineage, LineageState::Reading) {
+            self.storage.journal.seal_when_idle(now.mono, &mut out.disk);
+        }
     }
 
     /// Keeps the state in memory, which still agrees with the disk.
@@ -98,11 +95,6 @@ impl Core {
     /// The state in memory does not continue the files on disk.
     pub(crate) fn on_state_unwritten(&mut self) {
         self.storage.lineage = LineageState::Unwritten;
-    }
-
-    /// Starts to cut the journal back to the last proposal. Returns whether that is possible.
-    pub(crate) fn begin_rewind(&mut self, epoch: Epoch) -> bool {
-        self.storage.begin_rewind(self.zxids.proposed, epoch)
     }
 
     /// The journal starts no batch until [`Core::on_server_list_written`].
@@ -124,8 +116,10 @@ impl Core {
         self.storage.snapshots.space.meter.take_request()
     }
 
+    /// Makes purges free space for the restore of a backup of this length. That must happen beforehand, because no file
+    /// can be purged while the backup is being written.
     pub(crate) fn request_space_for_restore(&mut self, bytes: u64, now: Now) {
-        self.storage.request_space_for_restore(bytes, now);
+        self.storage.snapshots.space.restore_request = Some((now.mono, bytes));
     }
 
     pub(crate) fn backup_bytes_max(&self) -> [u64; 2] {
@@ -149,21 +143,6 @@ impl Storage {
             has_durable_batch: false,
             failed: false,
             pending_server_list_writes: 0,
-        }
-    }
-
-    /// Proof of the last durable zxid, which is required to acknowledge or vote. `None` while memory and disk have
-    /// different lineages.
-    pub(crate) fn durable(&self) -> Option<Durable> {
-        self.journal.durable().filter(|_| self.lineage.matches_disk())
-    }
-
-    /// Appends an empty batch to an idle journal. A start drops a corrupt last batch as a torn write. With an empty
-    /// batch after it, corruption of the last real batch is reported as damage instead. Does nothing while the state is
-    /// being reloaded from disk.
-    pub(crate) fn seal_when_idle(&mut self, now: Now, out: &mut Effects) {
-        if !self.failed && !matches!(self.lineage, LineageState::Reading) {
-            self.journal.seal_when_idle(now.mono, &mut out.disk);
         }
     }
 

@@ -10,7 +10,6 @@ use ringkeeper_state::session::{Owner, SessionTable};
 use ringkeeper_wire::base::{Epoch, Origin, SessionId, Zxid};
 use ringkeeper_wire::marks::mark;
 
-use super::storage::Storage;
 use super::{Core, LineageState};
 use crate::replica::{Effects, Replica};
 
@@ -84,6 +83,30 @@ impl Core {
         truncated
     }
 
+    /// Starts to cut the journal back to the last proposal if possible, after the tree was rolled back for the leader
+    /// of `epoch`. Returns whether a rewind is pending.
+    pub(crate) fn begin_rewind(&mut self, epoch: Epoch) -> bool {
+        let (to, storage) = (self.zxids.proposed, &mut self.storage);
+        let last = storage.journal.last_durable();
+        // Never rewind proposals of the leader's own epoch. The leader may still count this member's acknowledgements
+        // of them. With `ringkeeper.earlyCommit`, a follower may even have committed some without waiting for COMMIT.
+        let is_of_older_epoch = to < last && Epoch::of(last) < epoch;
+        // `landed_in` is `Some` once a batch has become durable since startup. A snapshot after `to` also rules out a
+        // rewind, because it would still contain the dropped proposals.
+        let is_idle_and_intact =
+            storage.journal.landed_in().is_some() && storage.journal.queued_batches() == 0 && !storage.is_damaged();
+        if is_of_older_epoch
+            && is_idle_and_intact
+            && !storage.snapshots.has_any_after(to)
+            && mark("the journal is rewound")
+        {
+            // `Reading` keeps the journal from starting a write.
+            (storage.rewinding, storage.lineage) =
+                (Some(Rewinding { to, is_sent_to_driver: false }), LineageState::Reading);
+        }
+        storage.rewinding.is_some()
+    }
+
     /// Handles the result of a rewind. Unless it has succeeded, memory and disk still differ (`Unwritten`).
     pub(crate) fn on_rewound(&mut self, outcome: Rewound, out: &mut Effects) {
         (self.storage.rewinding, self.storage.lineage) = (None, LineageState::Unwritten);
@@ -95,30 +118,6 @@ impl Core {
             Rewound::Refused(why) => tracing::info!(why, "cannot truncate the journal in place; writing a snapshot"),
             Rewound::Failed(what) => self.disk().on_disk_failed(&what, out),
         }
-    }
-}
-
-impl Storage {
-    /// Starts a rewind if possible, after the tree was rolled back to `to` for the leader of `epoch`. Returns whether a
-    /// rewind is pending.
-    pub(crate) fn begin_rewind(&mut self, to: Zxid, epoch: Epoch) -> bool {
-        let last = self.journal.last_durable();
-        // Never rewind proposals of the leader's own epoch. The leader may still count this member's acknowledgements
-        // of them. With `ringkeeper.earlyCommit`, a follower may even have committed some without waiting for COMMIT.
-        let is_of_older_epoch = to < last && Epoch::of(last) < epoch;
-        // `landed_in` is `Some` once a batch has become durable since startup. A snapshot after `to` also rules out a
-        // rewind, because it would still contain the dropped proposals.
-        let is_idle_and_intact =
-            self.journal.landed_in().is_some() && self.journal.queued_batches() == 0 && !self.is_damaged();
-        if is_of_older_epoch
-            && is_idle_and_intact
-            && !self.snapshots.has_any_after(to)
-            && mark("the journal is rewound")
-        {
-            // `Reading` keeps the journal from starting a write.
-            (self.rewinding, self.lineage) = (Some(Rewinding { to, is_sent_to_driver: false }), LineageState::Reading);
-        }
-        self.rewinding.is_some()
     }
 }
 

@@ -22,12 +22,6 @@ impl Storage {
         let freed = if space.keeps_files { 0 } else { room.volumes[DATA].own.saturating_sub(needed) };
         [0, freed].map(|freed| room.snapshot_bytes_max(segment_bytes, freed))
     }
-
-    /// Makes purges free space for the restore of a backup of this length. That must happen beforehand, because no file
-    /// can be purged while the backup is being written.
-    pub(crate) fn request_space_for_restore(&mut self, bytes: u64, now: Now) {
-        self.snapshots.space.restore_request = Some((now.mono, bytes));
-    }
 }
 
 impl DiskHandler<'_> {
