@@ -130,7 +130,7 @@ fn read_start_state(
 ) -> Result<StartState, BootError> {
     let (rules, recorded_progress) = (tree_rules(settings), JournalProgress::of_all(progress_files));
     let epoch_files = settings.ensemble.as_ref().map(|_| media.epochs()).transpose().map_err(BootError::io)?;
-    let mut recent = RecentRecords::new(settings.commit_log_count);
+    let mut recent = RecentRecords { count_max: settings.commit_log_count, ..RecentRecords::default() };
     let rebuild_result =
         rebuild(media, inventory, rules, None, new_journal_id, |zxid, record| recent.push(zxid, record))
             .and_then(|rebuilt| verify_journal(media, progress_files, inventory, &rebuilt.position).map(|()| rebuilt));
@@ -165,7 +165,7 @@ fn read_start_state(
     let position = position_after_all_files(inventory, &recorded_progress, new_journal_id);
     Ok(StartState {
         rebuilt: Rebuilt { state: State::empty(rules), snapshot: None, position },
-        recent: RecentRecords::new(0),
+        recent: RecentRecords::default(),
         epochs: epoch_files.map(|epoch_files| {
             highest_known_epochs(&epoch_files, &recorded_progress, Epoch(inventory.epoch), last_zxid)
         }),
@@ -191,6 +191,7 @@ fn position_after_all_files(
 }
 
 /// The last replayed records, kept in memory to synchronize learners with DIFF.
+#[derive(Default)]
 struct RecentRecords {
     count_max: usize,
     /// The total length of `records`. At most `RECENT_BYTES_MAX`.
@@ -208,17 +209,6 @@ struct RecentRecords {
 const RECENT_BYTES_MAX: usize = 32 << 20;
 
 impl RecentRecords {
-    fn new(count_max: usize) -> RecentRecords {
-        RecentRecords {
-            count_max,
-            bytes: 0,
-            replayed_bytes: 0,
-            records: VecDeque::new(),
-            last: None,
-            before_last_epoch: None,
-        }
-    }
-
     fn push(&mut self, zxid: Zxid, record: &[u8]) {
         self.replayed_bytes += record.len() as u64;
         if let Some(previous) = self.last.replace(zxid).filter(|previous| previous.epoch() < zxid.epoch()) {

@@ -22,6 +22,7 @@ use super::handlers::FollowHandler;
 use super::role::{Role, RoleExit};
 use crate::replica::core::Core;
 
+#[derive(Default)]
 pub(crate) struct TreeTrust {
     /// Of the tree in memory.
     pub level: Trust,
@@ -44,13 +45,7 @@ enum Comparison {
 
 impl TreeTrust {
     pub(crate) fn at_start(level: Trust) -> TreeTrust {
-        TreeTrust {
-            level,
-            on_disk: None,
-            asked_leader: None,
-            comparisons: BTreeMap::new(),
-            asked_successors: BTreeSet::new(),
-        }
+        TreeTrust { level, ..TreeTrust::default() }
     }
 
     /// The level for the progress files.
