@@ -19,12 +19,7 @@ fn limit(members: &mut Members, at: usize, bytes: u64) {
 }
 
 fn set_data(path: &str, data: &[u8]) -> (OpCode, Bytes) {
-    let body = encoded(|w| {
-        w.string(path);
-        w.buffer(Some(data));
-        w.i32(-1);
-    });
-    (OpCode::SetData, body)
+    (OpCode::SetData, set_data_body(path, data))
 }
 
 fn delete(path: &str) -> (OpCode, Bytes) {
@@ -51,7 +46,7 @@ fn multi(ops: &[(OpCode, Bytes)]) -> (OpCode, Bytes) {
 }
 
 /// The answer that a client of the follower gets.
-fn ask(members: &mut Members, client: (Origin, SessionId), (op, body): (OpCode, Bytes)) -> String {
+fn ask(members: &mut Members, client: Client, (op, body): (OpCode, Bytes)) -> String {
     members.submit(FOLLOWER, client, 1, op, body);
     members.run_until_idle();
     assert_eq!(members.replicas[FOLLOWER].tree().digest(), members.replicas[LEADER].tree().digest());

@@ -3,19 +3,12 @@
 use ringkeeper_state::mail::{Connect, Service, ToShard};
 use ringkeeper_wire::base::{LinkId, SessionId, WallMs, Xid};
 use ringkeeper_wire::codec::peer::{AckEpoch, Forwarded, Packet, PacketKind, Revalidated};
-use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, TxnDigest};
-use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
+use ringkeeper_wire::codec::txn;
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks;
 
-use super::member_rig::{Rig, ack_epoch, kinds, opening, origin, record};
+use super::member_rig::{Rig, ack_epoch, kinds, opening, origin, proposal_with_digest};
 use super::*;
-
-/// The first zxid of epoch 1.
-const ONE: i64 = 1 << 32;
-
-fn propose(rig: &mut Rig, link: LinkId, zxid: i64) {
-    rig.receive(link, &Packet::with(PacketKind::Proposal, Zxid(zxid), record(Zxid(zxid))));
-}
 
 #[test]
 fn an_uncommitted_first_proposal_does_not_hide_the_commits_of_the_epoch_before() {
@@ -26,15 +19,11 @@ fn an_uncommitted_first_proposal_does_not_hide_the_commits_of_the_epoch_before()
     txn::encode(&mut write, &header, &txn::Txn::SetData { path: "/".into(), data: None, version: 1 }, None);
     rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, write.into()));
     rig.receive(link, &Packet::bare(PacketKind::Commit, zxid));
-    rig.lost(link);
-    rig.elect(2);
-    let (link, _) = rig.handshake(2);
+    let (link, _) = rig.reconnect(link, 2, 2);
     rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 3)));
     rig.finish(link, 2);
-    propose(&mut rig, link, 2 * ONE + 1);
-    rig.lost(link);
-    rig.elect(2);
-    let (link, _) = rig.handshake(3);
+    rig.propose(link, 2 * ONE + 1);
+    let (link, _) = rig.reconnect(link, 2, 3);
     rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 2)));
     let missing = rig.replica.missing_writes().map(|it| (it.after, it.through));
     assert_eq!((missing, rig.replica.last_durable()), (Some((Zxid(ONE + 2), Zxid(ONE + 3))), Zxid(2 * ONE + 1)));
@@ -44,10 +33,8 @@ fn an_uncommitted_first_proposal_does_not_hide_the_commits_of_the_epoch_before()
 fn a_marker_may_land_after_its_lineage_was_truncated() {
     let mut rig = Rig::new(member());
     let link = rig.follow(2, 1, 2);
-    propose(&mut rig, link, ONE + 3);
-    rig.lost(link);
-    rig.elect(2);
-    let (link, _) = rig.handshake(2);
+    rig.propose(link, ONE + 3);
+    let (link, _) = rig.reconnect(link, 2, 2);
     // The idle journal writes a marker, which the slow disk does not complete yet.
     rig.landing = Some(Vec::new());
     rig.wait(100);
@@ -65,7 +52,7 @@ fn a_marker_may_land_after_its_lineage_was_truncated() {
     rig.receive(link, &Packet::bare(PacketKind::UpToDate, Zxid::NONE));
     rig.sent(link);
     let next = Zxid(2 * ONE + 1);
-    rig.receive(link, &Packet::with(PacketKind::Proposal, next, record(next)));
+    rig.propose(link, next.0);
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Ack, next.0)]);
 }
 
@@ -73,10 +60,8 @@ fn a_marker_may_land_after_its_lineage_was_truncated() {
 fn unable_to_truncate() -> Rig {
     let mut rig = Rig::new(member());
     let link = rig.follow(2, 2, 0);
-    (1..=3).for_each(|counter| propose(&mut rig, link, 2 * ONE + counter));
-    rig.lost(link);
-    rig.elect(2);
-    let (link, reported) = rig.handshake(3);
+    (1..=3).for_each(|counter| rig.propose(link, 2 * ONE + counter));
+    let (link, reported) = rig.reconnect(link, 2, 3);
     assert_eq!(reported, ack_epoch(2 * ONE + 3, 2));
     rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 7)));
     rig
@@ -161,10 +146,8 @@ fn what_a_leader_keeps_by_diff_is_shown_without_another_write() {
         let mut rig = Rig::new(member());
         let link = rig.follow(2, 1, 3);
         let last = Zxid(ONE + 4);
-        rig.receive(link, &Packet::with(PacketKind::Proposal, last, record(last)));
-        rig.lost(link);
-        rig.elect(2);
-        let (link, _) = rig.handshake(1);
+        rig.propose(link, last.0);
+        let (link, _) = rig.reconnect(link, 2, 1);
         rig.receive(link, &Packet::bare(if truncates { PacketKind::Trunc } else { PacketKind::Diff }, last));
         assert_eq!(rig.replica.last_committed(), Zxid(ONE + 3), "not before a quorum follows that leader");
         rig.finish(link, 1);
@@ -177,15 +160,12 @@ fn what_a_leader_keeps_by_diff_is_shown_without_another_write() {
 fn what_follows_a_new_leader_is_not_waited_for() {
     let mut rig = Rig::new(member());
     let link = rig.follow(2, 1, 3);
-    rig.lost(link);
-    rig.elect(2);
-    let (link, _) = rig.handshake(1);
+    let (link, _) = rig.reconnect(link, 2, 1);
     rig.landing = Some(Vec::new());
-    let propose = |rig: &mut Rig, zxid| rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, record(zxid)));
     rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 4)));
-    propose(&mut rig, Zxid(ONE + 4));
+    rig.propose(link, ONE + 4);
     rig.receive(link, &Packet::with(PacketKind::NewLeader, Zxid(ONE), Bytes::from_static(b"version=0")));
-    propose(&mut rig, Zxid(ONE + 5));
+    rig.propose(link, ONE + 5);
     assert_eq!(rig.sent(link), [], "the history is not on disk");
     let first = rig.landing.as_mut().unwrap().remove(0);
     rig.turn(|replica, now, out| replica.on_disk(DiskNews::Landed(first), now, out));
@@ -213,14 +193,6 @@ fn clients_wait_for_the_epoch_that_was_announced_and_no_other() {
     }
 }
 
-/// Server 2 connects to the member's election port.
-fn election_link(rig: &mut Rig) -> LinkId {
-    let link = rig.accepted(PeerPort::Election);
-    let preamble = Preamble { version: PreambleVersion::Legacy, server: ServerId(2), addresses: Vec::new() };
-    rig.receive_bytes(link, &preamble.encode());
-    link
-}
-
 /// The vote of server 2 for itself, in Apache's format.
 fn vote(election_epoch: i64) -> Bytes {
     let (state, leader, config) = (PeerState::Looking, ServerId(2), Some(VIEW.into()));
@@ -231,7 +203,7 @@ fn vote(election_epoch: i64) -> Bytes {
 fn after_election() -> (Rig, LinkId) {
     let mut rig = Rig::new(member());
     rig.wait(0);
-    let link = election_link(&mut rig);
+    let link = rig.election_link(ServerId(2));
     rig.receive_bytes(link, &vote(1));
     while rig.dials.is_empty() {
         assert!(rig.ms < 5_000, "server 2 was not elected");
@@ -247,12 +219,7 @@ fn a_wrong_digest_from_an_apache_leader_does_not_stop_a_follower() {
         let link = rig.follow(2, 1, 0);
         // This answer to the request for a lease shows that the leader runs Apache ZooKeeper.
         rig.receive(link, &Revalidated { session: SessionId::NONE, valid: false }.packet());
-        let (zxid, mut bytes) = (Zxid(ONE + 1), Vec::new());
-        let plain = record(zxid);
-        let entry = txn::decode(&plain).unwrap();
-        let wrong = TxnDigest { version: DIGEST_VERSION, tree: rig.replica.tree().digest() + 1 };
-        txn::encode(&mut bytes, &entry.header, &entry.txn, Some(wrong));
-        rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, bytes.into()));
+        rig.receive(link, &proposal_with_digest(Zxid(ONE + 1), rig.replica.tree().digest() + 1));
         (kinds(&rig.sent(link)), rig.replica.service())
     };
     assert_eq!(outcome(), (vec![(PacketKind::Ack, ONE + 1)], Service::Everybody));

@@ -8,11 +8,9 @@ use ringkeeper_wire::codec::peer::{Forwarded, Packet, PacketKind, Revalidate, Re
 use ringkeeper_wire::codec::txn;
 use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
 
-use super::member_rig::{Rig, ack_epoch, kinds, learner_info, origin, record};
+use super::member_rig::{Rig, ack_epoch, kinds, learner_info, origin, proposal_with_digest};
 use super::*;
 
-/// The first zxid of epoch 1.
-const ONE: i64 = 1 << 32;
 const SYNC_TICKS: u64 = 50;
 
 fn pass(rig: &mut Rig, ms: u64) {
@@ -26,12 +24,6 @@ fn pass(rig: &mut Rig, ms: u64) {
 
 fn last_lease(rig: &Rig) -> Lease {
     rig.mail.iter().rev().find_map(|mail| if let ToShard::Lease(lease) = mail { Some(*lease) } else { None }).unwrap()
-}
-
-fn answers(rig: &mut Rig) -> Vec<AnswerKind> {
-    let batches =
-        rig.mail.drain(..).filter_map(|mail| if let ToShard::Batch(batch) = mail { Some(batch) } else { None });
-    batches.flat_map(|batch| batch.to_vec()).filter_map(|entry| Some(entry.answer?.kind)).collect()
 }
 
 fn apaches_answer(session: SessionId) -> Packet {
@@ -60,13 +52,13 @@ fn expired_is_not_passed_on_before_the_commit() {
         let connect = Connect { origin: origin(1), session, timeout_ms: 1_000, last_zxid_seen: Zxid::ZERO };
         rig.turn(|replica, now, out| replica.on_mail(ToReplica::Connect(connect), now, out));
         rig.receive(link, &apaches_answer(session));
-        answers(rig)
+        rig.answers()
     };
     assert!(matches!(ask(&mut rig, SessionId(ONE + 1))[..], [AnswerKind::Hangup]), "its end is not even proposed");
-    rig.receive(link, &Packet::with(PacketKind::Proposal, Zxid(ONE + 2), record(Zxid(ONE + 2))));
+    rig.propose(link, ONE + 2);
     assert!(ask(&mut rig, SessionId(77)).is_empty(), "that proposal may be its end");
     rig.receive(link, &Packet::bare(PacketKind::Commit, Zxid(ONE + 2)));
-    assert!(matches!(answers(&mut rig)[..], [AnswerKind::Refused]));
+    assert!(matches!(rig.answers()[..], [AnswerKind::Refused]));
 }
 
 /// A single voter that leads one observer. The observer has opened a session with a timeout of 200 ms, and then sent
@@ -207,15 +199,7 @@ fn a_tree_that_keeps_differing_from_apaches_is_healed_only_beside_a_quorum() {
         let end = rig.ms + ms;
         while rig.ms < end && rig.replica.leader().is_some() {
             zxid = zxid.next();
-            let (plain, mut wrong) = (record(zxid), Vec::new());
-            let entry = txn::decode(&plain).unwrap();
-            txn::encode(
-                &mut wrong,
-                &entry.header,
-                &entry.txn,
-                Some(txn::TxnDigest { version: txn::DIGEST_VERSION, tree: 1 }),
-            );
-            rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, wrong.into()));
+            rig.receive(link, &proposal_with_digest(zxid, 1));
             for &(_, link, state) in &voters[..answering] {
                 let vote = Notification {
                     state,
@@ -250,5 +234,5 @@ fn the_failure_of_another_connections_write_overtakes_no_sync_with_its_xid() {
     txn::encode(&mut failure, &header, &txn::Txn::Error { code: -101 }, None);
     rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, failure.into()));
     rig.receive(link, &Packet::bare(PacketKind::Commit, zxid));
-    assert!(matches!(answers(&mut rig)[..], [AnswerKind::Granted { .. }, AnswerKind::Hangup]));
+    assert!(matches!(rig.answers()[..], [AnswerKind::Granted { .. }, AnswerKind::Hangup]));
 }

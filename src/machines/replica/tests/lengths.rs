@@ -1,6 +1,6 @@
 //! Tests requests whose transactions exceed the members' size limit, which is 1 MiB here.
 
-use ringkeeper_wire::base::{Acl, AuthIds, Id, SessionId, limits};
+use ringkeeper_wire::base::{Acl, AuthIds, Id, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply;
 
@@ -41,14 +41,12 @@ fn what_grows_beyond_the_limit_is_refused_in_its_place() {
         let client = members.client(at, 1, 10_000);
         for (xid, body) in [(1, create_with("/x", &identities)), (2, not_utf8.clone().into())] {
             members.submit_as(at, client, xid, OpCode::Create, body, ids.clone());
-            members.run_until_idle();
-            assert_eq!(members.texts(at, client.0), [format!("{xid} MarshallingError")]);
+            assert_eq!(members.await_texts(at, client.0), [format!("{xid} MarshallingError")]);
             assert_eq!(last_type(&members), -1);
         }
         // A write that fits is still ordered.
         members.submit_as(at, client, 3, OpCode::Create, create_with(&format!("/{at}"), &identities[..3]), ids.clone());
-        members.run_until_idle();
-        assert_eq!(members.texts(at, client.0), ["3 ok"]);
+        assert_eq!(members.await_texts(at, client.0), ["3 ok"]);
     }
     assert_in_sync(&mut members);
     assert!(members.replicas[FOLLOWER].tree().get("/x").is_none());
@@ -62,8 +60,7 @@ fn a_multi_that_is_too_long_leaves_nothing_behind() {
     let names: Vec<String> = (0..4).map(|n| format!("/{n}{}", "x".repeat(300_000))).collect();
     let with_flags = |flags| names.iter().map(|name| (name.as_str(), flags)).collect::<Vec<_>>();
     members.submit(LEADER, client, 1, OpCode::Multi, creates(&with_flags(0)));
-    members.run_until_idle();
-    assert_eq!(members.texts(LEADER, client.0), ["1 MarshallingError"]);
+    assert_eq!(members.await_texts(LEADER, client.0), ["1 MarshallingError"]);
     assert_eq!((last_type(&members), members.replicas[LEADER].tree().digest()), (-1, digest));
     assert_in_sync(&mut members);
 }
@@ -73,7 +70,7 @@ fn a_multi_that_is_too_long_leaves_nothing_behind() {
 fn a_session_ends_however_much_it_owns() {
     let mut members = Members::serving(|_| {});
     let nodes = members.replicas[LEADER].tree().znode_count();
-    let own = |members: &mut Members, client: (Origin, SessionId)| {
+    let own = |members: &mut Members, client: Client| {
         for xid in 1..=4 {
             let name = format!("/{xid}{}", "x".repeat(300_000));
             members.submit(FOLLOWER, client, xid, OpCode::Create, create(&name, 1));
@@ -84,8 +81,7 @@ fn a_session_ends_however_much_it_owns() {
     let client = members.client(FOLLOWER, 1, 10_000);
     own(&mut members, client);
     members.submit(FOLLOWER, client, 5, OpCode::CloseSession, Bytes::new());
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, client.0), ["5 ok"]);
+    assert_eq!(members.await_texts(FOLLOWER, client.0), ["5 ok"]);
     assert_eq!((last_type(&members), members.replicas[FOLLOWER].tree().znode_count()), (-11, nodes));
     let client = members.client(FOLLOWER, 2, 1000);
     own(&mut members, client);
@@ -102,8 +98,7 @@ fn identities_that_no_leader_takes_cost_their_client_its_connection() {
     let client = members.client(FOLLOWER, 1, 10_000);
     let ids: AuthIds = [Id::new("digest", &"x".repeat(600_000)), Id::new("digest", &"y".repeat(600_000))].into();
     members.submit_as(FOLLOWER, client, 1, OpCode::Create, create("/x", 0), ids);
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, client.0), ["hangup"]);
+    assert_eq!(members.await_texts(FOLLOWER, client.0), ["hangup"]);
     assert_in_sync(&mut members);
 }
 
@@ -124,8 +119,7 @@ fn a_multi_with_too_many_operations_is_refused_at_every_member() {
         let client = members.client(at, 1, 10_000);
         members.submit(at, client, 1, OpCode::Multi, checks(limits::MULTI_OPS_MAX + 1));
         members.submit(at, client, 2, OpCode::Multi, checks(limits::MULTI_OPS_MAX));
-        members.run_until_idle();
-        assert_eq!(members.texts(at, client.0)[0], "1 MarshallingError");
+        assert_eq!(members.await_texts(at, client.0)[0], "1 MarshallingError");
         assert_eq!(last_type(&members), OpCode::Multi.code());
     }
     assert_in_sync(&mut members);

@@ -43,13 +43,11 @@ fn a_local_session_begins_works_and_ends_without_a_trace_in_the_log() {
         members.submit(at, client, 1, OpCode::Create, create("/a", 0));
         members.submit(at, client, 2, OpCode::CreateContainer, create("/c", 4));
         members.submit(at, client, 3, OpCode::Sync, encoded(|w| w.string("/a")));
-        members.run_until_idle();
-        let replies = members.texts(at, client.0);
+        let replies = members.await_texts(at, client.0);
         assert_eq!((&replies[..2], replies.len()), (&["1 ok".to_owned(), "2 ok".to_owned()][..], 3));
         members.run(2000);
         members.submit(at, client, 4, OpCode::CloseSession, Bytes::new());
-        members.run_until_idle();
-        assert_eq!(members.texts(at, client.0), ["4 ok"]);
+        assert_eq!(members.await_texts(at, client.0), ["4 ok"]);
         assert_eq!(global(&members), []);
         // Writes carry the session, but nothing opens or closes it.
         assert_eq!(members.logged(), [(CREATE, client.1), (19, client.1)]);
@@ -87,8 +85,7 @@ fn silence_ends_a_local_session_and_closes_its_connection() {
         assert_eq!(members.texts(at, client.0), ["hangup"]);
         assert!(members.replicas[at].member().clients.local().is_empty());
         let again = members.connect(at, 2, client.1, 300);
-        members.run_until_idle();
-        assert_eq!(members.texts(at, again), ["refused"]);
+        assert_eq!(members.await_texts(at, again), ["refused"]);
     }
 }
 
@@ -98,22 +95,18 @@ fn a_local_session_is_renewed_where_it_lives_and_nowhere_else() {
         let mut members = Members::serving(locals);
         let client = members.client(at, 1, 1000);
         let elsewhere = members.connect(1 - at, 1, client.1, 1000);
-        members.run_until_idle();
-        assert_eq!(members.texts(1 - at, elsewhere), ["refused"], "its end there is no end here");
+        assert_eq!(members.await_texts(1 - at, elsewhere), ["refused"], "its end there is no end here");
         let again = members.connect(at, 2, client.1, 2000);
-        members.run_until_idle();
-        assert_eq!(members.texts(at, again), ["granted"]);
+        assert_eq!(members.await_texts(at, again), ["granted"]);
         assert_eq!(members.texts(at, client.0), ["hangup"], "the client is on the new connection now");
         members.submit(at, client, 1, OpCode::Create, create("/old", 0));
         assert_eq!(members.texts(at, client.0), ["hangup"]);
         members.submit(at, (again, client.1), 1, OpCode::Create, create("/new", 0));
-        members.run_until_idle();
-        assert_eq!(members.texts(at, again), ["1 ok"]);
+        assert_eq!(members.await_texts(at, again), ["1 ok"]);
         // The session survives the loss of its connection.
         members.gone(at, (again, client.1));
         let third = members.connect(at, 3, client.1, 2000);
-        members.run_until_idle();
-        assert_eq!(members.texts(at, third), ["granted"]);
+        assert_eq!(members.await_texts(at, third), ["granted"]);
     }
 }
 
@@ -133,8 +126,7 @@ fn an_ephemeral_makes_its_session_global_right_before_it() {
             members.submit(at, client, 2, op, body.clone());
             members.submit(at, client, 3, OpCode::Create, create("/after", 0));
             members.submit(at, client, 4, OpCode::Create, create("/e2", 1));
-            members.run_until_idle();
-            let replies = members.texts(at, client.0);
+            let replies = members.await_texts(at, client.0);
             assert_eq!(replies.len(), 4, "{replies:?}");
             assert!(
                 replies.iter().enumerate().all(|(at, text)| text.starts_with(&format!("{} ", at + 1))),
@@ -161,8 +153,7 @@ fn an_upgraded_session_lives_as_long_as_its_client_moves_and_ends_with_its_ephem
         members.run(2000);
         assert_eq!(global(&members), [client.1], "its signs of life reach the leader");
         let moved = members.connect(1 - at, 1, client.1, 300);
-        members.run_until_idle();
-        assert_eq!(members.texts(1 - at, moved), ["granted"]);
+        assert_eq!(members.await_texts(1 - at, moved), ["granted"]);
         members.alive[at].clear();
         members.alive[1 - at].insert(client.1);
         members.run(2000);
@@ -245,8 +236,7 @@ fn a_leader_without_local_sessions_refuses_those_of_a_learner() {
     let mut members = Members::serving(|settings| settings.local_sessions = settings.me == ServerId(1));
     let client = members.client(FOLLOWER, 1, 1000);
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/a", 0));
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, client.0), ["hangup"]);
+    assert_eq!(members.await_texts(FOLLOWER, client.0), ["hangup"]);
 }
 
 #[test]
@@ -308,8 +298,7 @@ fn a_local_close_is_answered_behind_what_the_leader_has_not_answered_yet() {
     let client = members.client(FOLLOWER, 2, 1000);
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/b", 0));
     members.submit(FOLLOWER, client, 2, OpCode::CloseSession, Bytes::new());
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, client.0), ["1 ok", "2 ok"]);
+    assert_eq!(members.await_texts(FOLLOWER, client.0), ["1 ok", "2 ok"]);
 }
 
 /// The leader may not have ordered the createSession yet, and would report the session as expired.
@@ -322,8 +311,7 @@ fn a_client_that_reconnects_in_the_middle_of_its_upgrade_waits_for_it() {
     members.run_until_idle();
     members.gone(FOLLOWER, client);
     let again = members.connect(FOLLOWER, 2, client.1, 1000);
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, again), [] as [&str; 0]);
+    assert_eq!(members.await_texts(FOLLOWER, again), [] as [&str; 0]);
     let revalidates =
         members.packets().into_iter().filter(|it| it.kind == ringkeeper_wire::codec::peer::PacketKind::Revalidate);
     let asked = revalidates.filter(|it| !super::member_rig::is_lease_request(it)).count() > 0;
@@ -331,8 +319,7 @@ fn a_client_that_reconnects_in_the_middle_of_its_upgrade_waits_for_it() {
     members.release(LEADER);
     assert_eq!(members.texts(FOLLOWER, again), ["granted"]);
     members.submit(FOLLOWER, (again, client.1), 2, OpCode::Create, create("/e2", 1));
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, again), ["2 ok"]);
+    assert_eq!(members.await_texts(FOLLOWER, again), ["2 ok"]);
     assert_eq!(ephemerals(&members, FOLLOWER, client.1), ["/e", "/e2"]);
 }
 
@@ -344,8 +331,7 @@ fn an_upgrade_is_told_from_a_request_with_xid_0() {
     members.submit(FOLLOWER, client, 0, OpCode::Create, create("/a", 0));
     members.submit(FOLLOWER, client, 0, OpCode::Create, create("/e", 1));
     members.submit(FOLLOWER, client, 0, OpCode::Create, create("/b", 0));
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, client.0), ["0 ok", "0 ok", "0 ok"]);
+    assert_eq!(members.await_texts(FOLLOWER, client.0), ["0 ok", "0 ok", "0 ok"]);
     assert_eq!(
         members.forwarded(),
         [OpCode::Create, OpCode::CreateSession, OpCode::Create, OpCode::Create].map(|op| (op, client.1))
@@ -368,8 +354,7 @@ fn local_sessions_end_with_the_role_and_upgraded_ones_do_not() {
     assert_eq!(members.services(), [ringkeeper_state::mail::Service::Everybody; 2]);
     let [one, other] = [(3, local.1), (4, upgraded.1)].map(|(slot, session)| {
         let again = members.connect(FOLLOWER, slot, session, 10_000);
-        members.run_until_idle();
-        members.texts(FOLLOWER, again)
+        members.await_texts(FOLLOWER, again)
     });
     assert_eq!((one, other), (vec!["refused".to_owned()], vec!["granted".to_owned()]));
 }
@@ -407,6 +392,5 @@ fn a_create_session_in_the_log_ends_the_local_life_of_its_session() {
     members.run(100);
     assert!(members.replicas[FOLLOWER].member().clients.local().is_empty());
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/e", 1));
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, client.0), ["1 ok"]);
+    assert_eq!(members.await_texts(FOLLOWER, client.0), ["1 ok"]);
 }

@@ -14,8 +14,6 @@ use super::*;
 
 const VIEW: &str = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:participant\nserver.3=c:1:2:participant\n\
                     server.8=d:1:2:observer\nserver.9=e:1:2:observer\nserver.10=f:1:2:observer\nversion=0";
-/// The first zxid of epoch 1.
-const ONE: i64 = 1 << 32;
 const PORT: u16 = 7;
 
 fn follower() -> EnsembleSettings {
@@ -71,7 +69,7 @@ fn an_observer_is_brought_up_to_date_and_informed_of_what_follows() {
     ];
     assert_eq!(kinds(&sent), due);
     // An observer is not sent a proposal, only its commit.
-    rig.receive(leader, &Packet::with(PacketKind::Proposal, Zxid(ONE + 6), record(Zxid(ONE + 6))));
+    rig.propose(leader, ONE + 6);
     assert_eq!(rig.sent(link), []);
     rig.receive(leader, &Packet::bare(PacketKind::Commit, Zxid(ONE + 6)));
     let informed = rig.sent(link);
@@ -101,7 +99,7 @@ fn an_observer_that_is_ahead_is_waited_for() {
 #[test]
 fn a_snapshot_shows_nothing_that_is_not_committed() {
     let (mut rig, leader) = following();
-    rig.receive(leader, &Packet::with(PacketKind::Proposal, Zxid(ONE + 6), record(Zxid(ONE + 6))));
+    rig.propose(leader, ONE + 6);
     let link = rig.accepted(PeerPort::Observers);
     rig.receive(link, &learner_info(PacketKind::ObserverInfo, 8, 1));
     rig.receive(link, &ack_epoch(-1, -1));
@@ -220,22 +218,12 @@ fn what_a_client_asked_where_it_was_does_not_come_behind_what_it_asks_where_it_i
     assert!(passes_on(&mut rig));
 }
 
-fn answers(rig: &mut Rig) -> Vec<AnswerKind> {
-    let entries = rig.mail.drain(..).flat_map(|mail| match mail {
-        ToShard::Batch(entries) => {
-            entries.iter().filter_map(|entry| Some(entry.answer.as_ref()?.kind.clone())).collect()
-        }
-        _ => Vec::new(),
-    });
-    entries.collect()
-}
-
 fn granted(rig: &mut Rig) -> bool {
-    matches!(answers(rig)[..], [AnswerKind::Granted { .. }])
+    matches!(rig.answers()[..], [AnswerKind::Granted { .. }])
 }
 
 fn disconnected(rig: &mut Rig) -> bool {
-    matches!(answers(rig)[..], [AnswerKind::Hangup])
+    matches!(rig.answers()[..], [AnswerKind::Hangup])
 }
 
 #[test]

@@ -9,7 +9,8 @@ use ringkeeper_wire::base::{ConnId, LinkId, PeerAddress, ServerId, SessionId, Wa
 use ringkeeper_wire::codec::lease::RequestTerms;
 use ringkeeper_wire::codec::peer::{AckEpoch, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 use ringkeeper_wire::codec::peer_stream::cut;
-use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
+use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
+use ringkeeper_wire::codec::vote::{Preamble, PreambleVersion};
 
 use super::*;
 use crate::replica::testing::MemoryDisk;
@@ -50,6 +51,14 @@ pub(super) fn opening(zxid: Zxid, session: SessionId) -> Bytes {
     let mut bytes = Vec::new();
     txn::encode(&mut bytes, &header, &Txn::CreateSession { timeout_ms: 10_000 }, None);
     bytes.into()
+}
+
+/// The proposal of a [`record`], with `tree` as the leader's digest.
+pub(super) fn proposal_with_digest(zxid: Zxid, tree: i64) -> Packet {
+    let (plain, mut bytes) = (record(zxid), Vec::new());
+    let entry = txn::decode(&plain).unwrap();
+    txn::encode(&mut bytes, &entry.header, &entry.txn, Some(TxnDigest { version: DIGEST_VERSION, tree }));
+    Packet::with(PacketKind::Proposal, zxid, bytes.into())
 }
 
 pub(super) fn is_lease_request(packet: &Packet) -> bool {
@@ -217,6 +226,14 @@ impl Rig {
         link
     }
 
+    /// `server` connects to the member's election port.
+    pub(super) fn election_link(&mut self, server: ServerId) -> LinkId {
+        let link = self.accepted(PeerPort::Election);
+        let preamble = Preamble { version: PreambleVersion::Legacy, server, addresses: Vec::new() };
+        self.receive_bytes(link, &preamble.encode());
+        link
+    }
+
     /// Plays the leader from the member's connection up to ACKEPOCH. Returns the link and the ACKEPOCH packet.
     pub(super) fn handshake(&mut self, epoch: i64) -> (LinkId, Packet) {
         let link = self.connected();
@@ -227,6 +244,13 @@ impl Rig {
         let mut ack_epoch = self.sent(link);
         assert_eq!((ack_epoch.len(), ack_epoch[0].kind), (1, PacketKind::AckEpoch), "{ack_epoch:?}");
         (link, ack_epoch.remove(0))
+    }
+
+    /// The member loses `link` and elects `leader`. Then continues as [`Rig::handshake`].
+    pub(super) fn reconnect(&mut self, link: LinkId, leader: i64, epoch: i64) -> (LinkId, Packet) {
+        self.lost(link);
+        self.elect(leader);
+        self.handshake(epoch)
     }
 
     /// Sends NEWLEADER and UPTODATE, after which the member serves.
@@ -252,14 +276,25 @@ impl Rig {
         link
     }
 
+    pub(super) fn propose(&mut self, link: LinkId, zxid: i64) {
+        self.receive(link, &Packet::with(PacketKind::Proposal, Zxid(zxid), record(Zxid(zxid))));
+    }
+
     /// A transaction of the leader, proposed and committed at once, or an observer's INFORM.
     pub(super) fn commit(&mut self, link: LinkId, zxid: i64) {
         let zxid = Zxid(zxid);
         if self.replica.member().ensemble.settings.observer {
             return self.receive(link, &Packet::with(PacketKind::Inform, zxid, record(zxid)));
         }
-        self.receive(link, &Packet::with(PacketKind::Proposal, zxid, record(zxid)));
+        self.propose(link, zxid.0);
         self.receive(link, &Packet::bare(PacketKind::Commit, zxid));
+    }
+
+    /// The answers for clients since the last call.
+    pub(super) fn answers(&mut self) -> Vec<AnswerKind> {
+        let batches =
+            self.mail.drain(..).filter_map(|mail| if let ToShard::Batch(batch) = mail { Some(batch) } else { None });
+        batches.flat_map(|batch| batch.to_vec()).filter_map(|entry| Some(entry.answer?.kind)).collect()
     }
 
     pub(super) fn current_epoch(&self) -> i64 {

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use ringkeeper_state::journal::DiskEffect;
-use ringkeeper_state::mail::{Audited, Body, Service, Submit};
+use ringkeeper_state::mail::{Audited, Body, ReplicaReport, Service, Submit, SurveyKind};
 use ringkeeper_wire::base::{AuthIds, ErrorCode, Id, LinkId, PeerAddress, SessionId, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::{self, Packet};
@@ -16,13 +16,13 @@ use super::*;
 /// The next event for a member.
 enum News {
     Disk(DiskNews),
-    Epoch(EpochFile, i64),
-    Accepted(LinkId, PeerPort),
-    Connected(LinkId),
+    Peer(PeerNews<'static>),
+    /// As [`PeerNews::Bytes`], which only borrows them.
     Bytes(LinkId, Bytes),
-    Closed(LinkId),
-    Drained(LinkId),
 }
+
+/// A connection and its session.
+pub(super) type Client = (Origin, SessionId);
 
 /// Delayed bytes, with the receiving member and its link.
 type Held = (usize, LinkId, Vec<u8>);
@@ -148,15 +148,8 @@ impl Members {
         let Some((at, news)) = self.news.pop_front() else { return false };
         self.turn(at, |replica, now, out| match news {
             News::Disk(news) => replica.on_disk(news, now, out),
-            News::Epoch(file, epoch) => replica.on_peer(PeerNews::EpochWritten { file, epoch }, now, out),
-            News::Accepted(link, port) => {
-                let from = "127.0.0.1:9".parse().unwrap();
-                replica.on_peer(PeerNews::Accepted { link, port, from }, now, out);
-            }
-            News::Connected(link) => replica.on_peer(PeerNews::Connected { link }, now, out),
+            News::Peer(news) => replica.on_peer(news, now, out),
             News::Bytes(link, bytes) => replica.on_peer(PeerNews::Bytes { link, bytes: &bytes }, now, out),
-            News::Closed(link) => replica.on_peer(PeerNews::Closed { link }, now, out),
-            News::Drained(link) => replica.on_peer(PeerNews::Drained { link }, now, out),
         });
         true
     }
@@ -172,6 +165,10 @@ impl Members {
         self.turn(at, |replica, now, out| replica.on_mail(mail, now, out));
     }
 
+    fn tell(&mut self, at: usize, news: PeerNews<'static>) {
+        self.news.push_back((at, News::Peer(news)));
+    }
+
     fn carry_out(&mut self, at: usize, out: Effects) {
         let reloads = out.reads.iter().any(|it| matches!(it, ReadEffect::Reload(_)));
         assert!(out.halt.is_none() && !reloads, "{:?} {:?}", out.halt, out.reads);
@@ -184,9 +181,9 @@ impl Members {
             match effect {
                 PeerEffect::Dial { link, to, .. } => self.dial(at, link, &to[0]),
                 PeerEffect::Send { link, bytes } => self.send(at, link, &bytes),
-                PeerEffect::TellDrained { link } => self.news.push_back((at, News::Drained(link))),
+                PeerEffect::TellDrained { link } => self.tell(at, PeerNews::Drained { link }),
                 PeerEffect::Close { link } => self.close(at, link),
-                PeerEffect::WriteEpoch { file, epoch } => self.news.push_back((at, News::Epoch(file, epoch))),
+                PeerEffect::WriteEpoch { file, epoch } => self.tell(at, PeerNews::EpochWritten { file, epoch }),
                 PeerEffect::AskOracle => panic!("there is no oracle"),
                 PeerEffect::WriteLists(_) | PeerEffect::Admit { .. } => panic!("the list of servers never changes"),
             }
@@ -197,15 +194,15 @@ impl Members {
 
     fn dial(&mut self, at: usize, link: LinkId, to: &PeerAddress) {
         if self.is_partitioned {
-            return self.news.push_back((at, News::Closed(link)));
+            return self.tell(at, PeerNews::Closed { link });
         }
         let other = NAMES.iter().position(|name| *name == to.host).unwrap();
         let port = if to.port == 2 { PeerPort::Election } else { PeerPort::Quorum };
         self.accepted += 1;
         let accepted = LinkId(2 * self.accepted + 1);
         self.wires.push(Wire { port, ends: [(at, link), (other, accepted)], sent: Default::default() });
-        self.news.push_back((other, News::Accepted(accepted, port)));
-        self.news.push_back((at, News::Connected(link)));
+        self.tell(other, PeerNews::Accepted { link: accepted, port, from: "127.0.0.1:9".parse().unwrap() });
+        self.tell(at, PeerNews::Connected { link });
     }
 
     fn send(&mut self, at: usize, link: LinkId, bytes: &Bytes) {
@@ -228,7 +225,7 @@ impl Members {
         self.wires.retain(|wire| {
             let Some(end) = wire.ends.iter().position(|end| *end == (at, link)) else { return true };
             let (other, peer_link) = wire.ends[1 - end];
-            news.push_back((other, News::Closed(peer_link)));
+            news.push_back((other, News::Peer(PeerNews::Closed { link: peer_link })));
             false
         });
     }
@@ -239,7 +236,7 @@ impl Members {
         self.held = [None, None];
         self.news.retain(|(_, news)| !matches!(news, News::Bytes(..)));
         for wire in std::mem::take(&mut self.wires) {
-            wire.ends.into_iter().for_each(|(at, link)| self.news.push_back((at, News::Closed(link))));
+            wire.ends.into_iter().for_each(|(at, link)| self.tell(at, PeerNews::Closed { link }));
         }
         self.run_until_idle();
     }
@@ -298,7 +295,7 @@ impl Members {
     }
 
     /// A client with a new session, which it keeps alive.
-    pub(super) fn client(&mut self, at: usize, slot: u32, timeout_ms: i32) -> (Origin, SessionId) {
+    pub(super) fn client(&mut self, at: usize, slot: u32, timeout_ms: i32) -> Client {
         let origin = self.connect(at, slot, SessionId::NONE, timeout_ms);
         self.run_until_idle();
         match self.answers(at, origin)[..] {
@@ -310,30 +307,16 @@ impl Members {
         }
     }
 
-    pub(super) fn submit(
-        &mut self,
-        at: usize,
-        (origin, session): (Origin, SessionId),
-        xid: i32,
-        op: OpCode,
-        body: Bytes,
-    ) {
-        self.submit_as(at, (origin, session), xid, op, body, [Id::new("ip", "127.0.0.1")].into());
+    pub(super) fn submit(&mut self, at: usize, client: Client, xid: i32, op: OpCode, body: Bytes) {
+        self.submit_as(at, client, xid, op, body, [Id::new("ip", "127.0.0.1")].into());
     }
 
-    pub(super) fn submit_as(
-        &mut self,
-        at: usize,
-        (origin, session): (Origin, SessionId),
-        xid: i32,
-        op: OpCode,
-        body: Bytes,
-        ids: AuthIds,
-    ) {
+    pub(super) fn submit_as(&mut self, at: usize, client: Client, xid: i32, op: OpCode, body: Bytes, ids: AuthIds) {
+        let (origin, session) = client;
         self.mail(at, ToReplica::Submit(Submit { origin, session, xid: Xid(xid), op, body, ids }));
     }
 
-    pub(super) fn gone(&mut self, at: usize, (origin, session): (Origin, SessionId)) {
+    pub(super) fn gone(&mut self, at: usize, (origin, session): Client) {
         self.alive[at].remove(&session);
         self.mail(at, ToReplica::Gone { origin, session });
     }
@@ -363,6 +346,12 @@ impl Members {
         self.answers(at, to).into_iter().map(text).collect()
     }
 
+    /// Delivers all pending events, and then returns [`Members::texts`].
+    pub(super) fn await_texts(&mut self, at: usize, to: Origin) -> Vec<String> {
+        self.run_until_idle();
+        self.texts(at, to)
+    }
+
     /// The changes of service that the shard was told since the last call.
     pub(super) fn served(&mut self, at: usize) -> Vec<Service> {
         let mut found = Vec::new();
@@ -377,11 +366,7 @@ impl Members {
     }
 
     /// Requests a monitoring report as the member's shard would, and returns the replica's part.
-    pub(super) fn survey(
-        &mut self,
-        at: usize,
-        kind: ringkeeper_state::mail::SurveyKind,
-    ) -> ringkeeper_state::mail::ReplicaReport {
+    pub(super) fn survey(&mut self, at: usize, kind: SurveyKind) -> ReplicaReport {
         let origin = Origin { shard: SHARD, conn: ConnId { slot: 99, generation: 1 } };
         self.mail(at, ToReplica::Survey { origin, kind });
         let ticket = self.shard_mail[at].iter().rev().find_map(|mail| match mail {

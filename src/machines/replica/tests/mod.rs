@@ -24,7 +24,6 @@ use bytes::Bytes;
 use ringkeeper_state::journal::{BatchId, DiskEffect};
 use ringkeeper_state::mail::{Answer, AnswerKind, Connect, Entry, Service, Submit, ToShard};
 use ringkeeper_wire::base::{ConnId, Instant, Origin, ServerId, SessionId, ShardId, WallMs, Xid, limits, path};
-use ringkeeper_wire::codec::Writer;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_zab::View;
 
@@ -32,6 +31,8 @@ use super::*;
 
 const TICK_MS: u64 = 100;
 const SHARD: ShardId = ShardId(0);
+/// The first zxid of epoch 1.
+const ONE: i64 = 1 << 32;
 
 pub(super) fn at(ms: u64) -> Now {
     Now { mono: Instant(ms * 1000), wall: WallMs(1_700_000_000_000 + ms as i64) }
@@ -76,6 +77,14 @@ fn tick_without_touches(replica: &mut Replica, now: Now) {
         &mut Effects::default(),
     );
     replica.on_tick(now, &mut Effects::default());
+}
+
+fn set_data_body(path: &str, data: &[u8]) -> Bytes {
+    members::encoded(|w| {
+        w.string(path);
+        w.buffer(Some(data));
+        w.i32(-1);
+    })
 }
 
 fn only_session(replica: &Replica) -> SessionId {
@@ -129,13 +138,9 @@ fn snapshots_of_a_large_tree(by_bytes: bool) -> Vec<u64> {
     let origin = connect(&mut replica, 0, SessionId::NONE, 40_000, at(1));
     let (session, mut begun) = (only_session(&replica), Vec::new());
     for xid in 0..5_000 {
-        let mut body = Vec::new();
-        let w = &mut Writer(&mut body);
-        w.string(if xid == 0 { "/" } else { "/zookeeper" });
-        w.buffer(Some(&vec![0; if xid == 0 { 1_000_000 } else { 1_000 }]));
-        w.i32(-1);
-        let submit =
-            Submit { origin, session, xid: Xid(xid), op: OpCode::SetData, body: body.into(), ids: Vec::new().into() };
+        let (path, length) = if xid == 0 { ("/", 1_000_000) } else { ("/zookeeper", 1_000) };
+        let body = set_data_body(path, &vec![0; length]);
+        let submit = Submit { origin, session, xid: Xid(xid), op: OpCode::SetData, body, ids: Vec::new().into() };
         replica.on_mail(ToReplica::Submit(submit), at(1), &mut out);
         if xid % 20 == 0 {
             replica.on_turn_end(at(1), &mut out);
@@ -191,13 +196,8 @@ fn a_standalone_server_turns_clients_away_when_too_much_waits_for_its_disk() {
     assert!(matches!(turn(&mut replica, &mut out, DiskMode::Answers)[..], [AnswerKind::Granted { .. }]));
     let session = only_session(&replica);
     let write = |replica: &mut Replica, out: &mut Effects, xid: i32| {
-        let mut body = Vec::new();
-        let w = &mut Writer(&mut body);
-        w.string("/");
-        w.buffer(Some(&[0; 10_000]));
-        w.i32(-1);
-        let submit =
-            Submit { origin, session, xid: Xid(xid), op: OpCode::SetData, body: body.into(), ids: Vec::new().into() };
+        let body = set_data_body("/", &[0; 10_000]);
+        let submit = Submit { origin, session, xid: Xid(xid), op: OpCode::SetData, body, ids: Vec::new().into() };
         replica.on_mail(ToReplica::Submit(submit), at(1), out);
     };
     let mut turned_away = 0;

@@ -8,8 +8,7 @@ fn a_logged_move_ends_the_old_connection() {
     let mut members = Members::serving(|_| {});
     let (old, session) = members.client(FOLLOWER, 1, 10_000);
     members.connect(LEADER, 1, session, 10_000);
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, old), ["hangup"]);
+    assert_eq!(members.await_texts(FOLLOWER, old), ["hangup"]);
 }
 
 #[test]
@@ -19,8 +18,7 @@ fn the_old_connection_gets_no_answer_that_belongs_to_the_new_one() {
     let new = (members.connect(LEADER, 1, old.1, 10_000), old.1);
     members.submit(LEADER, new, 2, OpCode::Create, create("/a", 0));
     members.submit(FOLLOWER, old, 2, OpCode::Create, create("/missing/a", 0));
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, old.0), ["hangup", "hangup"]);
+    assert_eq!(members.await_texts(FOLLOWER, old.0), ["hangup", "hangup"]);
     assert_eq!(members.texts(LEADER, new.0)[1..], ["2 ok"]);
 }
 
@@ -35,7 +33,7 @@ fn nor_does_it_if_the_old_connection_has_closed() {
     assert!(ringkeeper_wire::marks::is_reached("the write of a former connection answers no sync"));
 }
 
-fn write_beside_a_sync(before_the_move: impl Fn(&mut Members, (Origin, SessionId))) {
+fn write_beside_a_sync(before_the_move: impl Fn(&mut Members, Client)) {
     let mut members = Members::serving(|_| {});
     let (old, other) = (members.client(FOLLOWER, 1, 30_000), members.client(FOLLOWER, 2, 30_000));
     members.run(500);

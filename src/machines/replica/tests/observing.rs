@@ -4,13 +4,11 @@ use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::codec::peer::{AckEpoch, Packet, PacketKind};
 use ringkeeper_zab::View;
 
-use super::member_rig::{Rig, ack_epoch, kinds, record};
+use super::member_rig::{Rig, ack_epoch, kinds};
 use super::*;
 
 const VIEW: &str = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:participant\nserver.3=c:1:2:participant\n\
                     server.9=d:1:2:observer\nversion=0";
-/// The first zxid of epoch 1.
-const ONE: i64 = 1 << 32;
 
 fn observer() -> EnsembleSettings {
     EnsembleSettings { me: ServerId(9), view: View::parse(VIEW).unwrap().into(), observer: true, ..member() }
@@ -82,13 +80,11 @@ fn an_observer_that_does_not_log_goes_on_from_memory() {
     let link = rig.follow(1, 1, 5);
     assert_eq!((rig.logged, rig.replica.last_committed()), (0, Zxid(ONE + 5)));
     assert_eq!(rig.current_epoch(), 0, "the disk has no history that the epoch could vouch for");
-    rig.lost(link);
     // The observer reports the last zxid in memory to the next leader, not the last zxid on disk.
-    rig.elect(2);
-    let (link, reported) = rig.handshake(2);
+    let (link, reported) = rig.reconnect(link, 2, 2);
     assert_eq!(reported, ack_epoch(ONE + 5, 0));
     rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 6)));
-    rig.receive(link, &Packet::with(PacketKind::Proposal, Zxid(ONE + 6), record(Zxid(ONE + 6))));
+    rig.propose(link, ONE + 6);
     rig.receive(link, &Packet::bare(PacketKind::Commit, Zxid(ONE + 6)));
     rig.finish(link, 2);
     rig.commit(link, 2 * ONE + 1);
@@ -119,9 +115,7 @@ fn what_an_observer_that_does_not_log_is_sent_as_a_whole_is_on_disk() {
     rig.commit(link, ONE + 5);
     assert_eq!((rig.logged, rig.replica.last_durable()), (0, Zxid(ONE + 4)));
     // The disk has no state at the zxid of this TRUNC, so the observer asks for another snapshot.
-    rig.lost(link);
-    rig.elect(1);
-    let (link, reported) = rig.handshake(2);
+    let (link, reported) = rig.reconnect(link, 1, 2);
     assert_eq!(reported, ack_epoch(ONE + 5, 1));
     rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 7)));
     let (_, reported) = rig.handshake(2);
@@ -133,9 +127,7 @@ fn an_observer_that_logs_has_on_disk_what_it_has_in_memory() {
     let mut rig = Rig::new(observer());
     let link = rig.follow(1, 1, 5);
     assert_eq!((rig.logged, rig.replica.last_durable(), rig.current_epoch()), (5, Zxid(ONE + 5), 1));
-    rig.lost(link);
-    rig.elect(2);
-    assert_eq!(rig.handshake(2).1, ack_epoch(ONE + 5, 1));
+    assert_eq!(rig.reconnect(link, 2, 2).1, ack_epoch(ONE + 5, 1));
 }
 
 /// The observer has accepted a higher epoch than the voters have, from a failed leader or a hostile peer.
@@ -144,9 +136,7 @@ fn an_observer_follows_whoever_leads_whatever_it_has_promised() {
     let mut rig = Rig::new(observer());
     rig.elect(1);
     let (link, _) = rig.handshake(9);
-    rig.lost(link);
-    rig.elect(2);
-    let (link, reported) = rig.handshake(3);
+    let (link, reported) = rig.reconnect(link, 2, 3);
     assert_eq!(reported, ack_epoch(0, AckEpoch::PROMISED_BEFORE));
     rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
     rig.finish(link, 3);

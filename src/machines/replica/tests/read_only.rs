@@ -163,8 +163,7 @@ fn clients_of_the_read_only_mode_are_disconnected_when_a_leader_is_found() {
     // The shard closes all connections at `Nobody`, before it receives `Everybody`.
     assert_eq!(members.served(FOLLOWER), [Service::Nobody, Service::Everybody]);
     let again = members.connect(FOLLOWER, 2, client.1, 60_000);
-    members.run_until_idle();
-    assert_eq!(members.texts(FOLLOWER, again), ["refused"], "its session was the read-only server's");
+    assert_eq!(members.await_texts(FOLLOWER, again), ["refused"], "its session was the read-only server's");
 }
 
 /// The leader logs a write that its follower never receives. In read-only mode, it must not show that write.

@@ -32,8 +32,7 @@ fn clients_that_come_to_both_at_once_get_sessions_of_their_own() {
                 // If `has_locals`, the session is local for the first create, and the second create upgrades it.
                 members.submit(at, (origin, session), 1, OpCode::Create, create(&format!("/p{session}"), 0));
                 members.submit(at, (origin, session), 2, OpCode::Create, create(&format!("/e{session}"), 1));
-                members.run_until_idle();
-                assert_eq!(members.texts(at, origin), ["1 ok", "2 ok"], "{ids:?}");
+                assert_eq!(members.await_texts(at, origin), ["1 ok", "2 ok"], "{ids:?}");
                 assert_eq!(members.replicas[LEADER].tree().ephemeral_count_of(session), 1);
             }
         }
@@ -54,7 +53,6 @@ fn the_leader_makes_no_session_whose_id_is_alive() {
         assert_eq!(members.texts(FOLLOWER, twin), ["hangup"]);
         assert!(members.replicas.iter().all(|replica| replica.live_sessions() == before));
         members.submit(at, holder, 1, OpCode::Create, create("/lock", 1));
-        members.run_until_idle();
-        assert_eq!(members.texts(at, holder.0), ["1 ok"]);
+        assert_eq!(members.await_texts(at, holder.0), ["1 ok"]);
     }
 }

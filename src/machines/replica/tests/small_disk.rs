@@ -120,12 +120,8 @@ fn a_standalone_server_takes_no_more_writes_than_it_has_room_for() {
     for seed in (0..40).chain([294]) {
         let mut run = Run::on([16, 24, 60][seed as usize % 3] << 20, seed);
         let slowness = [(); LANES].map(|()| 1 + run.rng.below(6));
-        let mut body = Vec::new();
-        let w = &mut Writer(&mut body);
-        w.string("/");
-        w.buffer(Some(&vec![0; 100_000 + run.rng.below(900_000) as usize]));
-        w.i32(-1);
-        let (body, origin) = (Bytes::from(body), connect(&mut run.replica, 0, SessionId::NONE, 40_000, at(0)));
+        let body = set_data_body("/", &vec![0; 100_000 + run.rng.below(900_000) as usize]);
+        let origin = connect(&mut run.replica, 0, SessionId::NONE, 40_000, at(0));
         for _ in 0..300 {
             (0..run.rng.below(8)).for_each(|_| run.write(origin, &body));
             run.step(slowness);
@@ -142,12 +138,8 @@ fn a_standalone_server_takes_no_more_writes_than_it_has_room_for() {
 /// Another program fills the disk three writes after a snapshot. Returns whether all accepted writes reach the disk.
 fn recovers_from_a_full_disk(seed: u64) -> bool {
     let mut run = Run::on(2 << 20, seed);
-    let mut body = Vec::new();
-    let w = &mut Writer(&mut body);
-    w.string("/");
-    w.buffer(Some(&vec![0; 250_000]));
-    w.i32(-1);
-    let (body, origin) = (Bytes::from(body), connect(&mut run.replica, 0, SessionId::NONE, 40_000, at(0)));
+    let body = set_data_body("/", &vec![0; 250_000]);
+    let origin = connect(&mut run.replica, 0, SessionId::NONE, 40_000, at(0));
     for write in 0..13 {
         run.replica.core.request_snapshot_if(write == 2);
         if write == 5 {

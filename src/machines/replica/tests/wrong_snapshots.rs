@@ -9,11 +9,10 @@ use ringkeeper_wire::codec::lease::TREE_COMPARED;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind, Revalidated};
 use ringkeeper_wire::codec::succession;
 use ringkeeper_wire::codec::trust::Trust;
-use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, TxnDigest};
-use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks;
 
-use super::member_rig::{Rig, ack_epoch, kinds, learner_info, record};
+use super::member_rig::{Rig, ack_epoch, kinds, learner_info, proposal_with_digest};
 use super::*;
 
 /// Plays the leader of `epoch` with an empty tree, from the member's connection on.
@@ -48,11 +47,7 @@ impl Leader {
     /// Commits a transaction whose digest is off by `error`. Returns whether the member has acknowledged it.
     fn commit(&mut self, rig: &mut Rig, error: i64) -> bool {
         self.last = self.last.next();
-        let (plain, mut bytes) = (record(self.last), Vec::new());
-        let entry = txn::decode(&plain).unwrap();
-        let digest = TxnDigest { version: DIGEST_VERSION, tree: rig.replica.tree().digest() + error };
-        txn::encode(&mut bytes, &entry.header, &entry.txn, Some(digest));
-        rig.receive(self.link, &Packet::with(PacketKind::Proposal, self.last, bytes.into()));
+        rig.receive(self.link, &proposal_with_digest(self.last, rig.replica.tree().digest() + error));
         rig.receive(self.link, &Packet::bare(PacketKind::Commit, self.last));
         kinds(&rig.sent(self.link)).contains(&(PacketKind::Ack, self.last.0))
     }
@@ -66,12 +61,10 @@ impl Leader {
                 return true;
             }
             for server in voters.iter().copied().map(ServerId) {
-                let link = rig.accepted(PeerPort::Election);
-                let preamble = Preamble { version: PreambleVersion::Legacy, server, addresses: Vec::new() };
+                let link = rig.election_link(server);
                 let state = if server == leader { PeerState::Leading } else { PeerState::Following };
                 let (zxid, config) = (self.last, None);
                 let vote = Notification { state, leader, zxid, election_epoch: 0, peer_epoch: 0, version: 2, config };
-                rig.receive_bytes(link, &preamble.encode());
                 let looking = Notification { state: PeerState::Looking, leader: server, ..vote.clone() };
                 let is_looking = server != leader && self.is_follower_looking;
                 for bytes in is_looking.then_some(looking).into_iter().chain([vote]).map(|it| it.encode()) {
@@ -112,9 +105,7 @@ fn trust_on_disk(rig: &Rig) -> Trust {
 
 /// Server 3 leads epoch 2, with a digest that is off by `error`. Returns the link, and what answers NEWLEADER.
 fn meet_a_leader(rig: &mut Rig, old: &Leader, error: i64, trust: char) -> (LinkId, Vec<Packet>) {
-    rig.lost(old.link);
-    rig.elect(3);
-    let (link, _) = rig.handshake(2);
+    let (link, _) = rig.reconnect(old.link, 3, 2);
     rig.receive(link, &Packet::bare(PacketKind::Diff, old.last));
     let text = format!("version=0\n#tree={} {trust} 0\n", rig.replica.tree().digest() + error);
     rig.receive(link, &Packet::with(PacketKind::NewLeader, Zxid::begin_of(2), text.into()));
