@@ -48,7 +48,7 @@ pub use committed_log::{CommittedLog, Plan};
 pub use election::{Election, ElectionEffect, ElectionSettings, Vote};
 pub use leader::{EPOCH_JUMP_MAX, Elected, Leader, LeaderEffect};
 pub use learner::{Learner, LearnerEffect, Summary};
-pub use learners::{LearnerIdentity, LearnerLimits, LearnerReport, Learners, MasterEffect, SyncKind, Timing};
+pub use learners::{LearnerIdentity, LearnerLimits, Learners, MasterEffect, SyncKind, Timing};
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
 pub use unidentified::link_to_evict;

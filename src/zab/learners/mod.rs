@@ -28,6 +28,7 @@ pub(super) use fault::LearnerFault;
 pub use identity::LearnerIdentity;
 use link::Traffic;
 pub(super) use link::{LearnerLink, LearnerRole, LinkStage, PromiseTimer};
+use ringkeeper_state::mail::LearnerState;
 use ringkeeper_state::session::AwakeClock;
 use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
 use ringkeeper_wire::codec::identity::Identity;
@@ -547,8 +548,8 @@ impl Learners {
     }
 
     /// The learners, for the operator.
-    pub fn reports(&self) -> impl Iterator<Item = LearnerReport> {
-        self.links.values().filter(|link| link.stage >= LinkStage::Syncing).map(|link| LearnerReport {
+    pub fn reports(&self) -> impl Iterator<Item = LearnerState> {
+        self.links.values().filter(|link| link.stage >= LinkStage::Syncing).map(|link| LearnerState {
             server: link.server,
             votes: link.role.votes(),
             observes: link.role.observes(),
@@ -556,14 +557,4 @@ impl Learners {
             acked: link.acked,
         })
     }
-}
-
-/// One learner, as an operator sees it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LearnerReport {
-    pub server: ServerId,
-    pub votes: bool,
-    pub observes: bool,
-    pub synced: bool,
-    pub acked: Zxid,
 }

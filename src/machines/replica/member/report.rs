@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use ringkeeper_state::mail::{
-    HostFacts, LeadingReport, LearnerState, MemberReport, ObserverLink, ReplicaReport, Service, Sizes, SurveyKind,
+    HostFacts, LeadingReport, MemberReport, ObserverLink, ReplicaReport, Service, Sizes, SurveyKind,
 };
 use ringkeeper_wire::base::{Epoch, Now, ServerId};
 use ringkeeper_wire::codec::vote::PeerState;
-use ringkeeper_zab::{Leader, LearnerReport};
+use ringkeeper_zab::Leader;
 
 use super::Member;
 use super::election::disk_faults::DISK_FULL;
@@ -197,15 +197,8 @@ fn observer_links(role: &Role, links: &Links) -> Vec<ObserverLink> {
 }
 
 fn leading(leader: &Leader, proposal_sizes: Sizes, now: Now) -> LeadingReport {
-    let learner = |it: LearnerReport| LearnerState {
-        server: it.server,
-        votes: it.votes,
-        observes: it.observes,
-        synced: it.synced,
-        acked: it.acked,
-    };
     LeadingReport {
-        learners: leader.learners().reports().map(learner).collect(),
+        learners: leader.learners().reports().collect(),
         pending_syncs: leader.pending_sync_count() as u64,
         uptime_ms: leader.established_ms(now.mono),
         proposal_sizes,
