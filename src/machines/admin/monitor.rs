@@ -129,7 +129,7 @@ impl<'a> MetricSources<'a> {
 #[cfg(test)]
 mod tests {
     use ringkeeper_state::mail::{LeadingReport, LearnerState, MemberReport, ReplicaReport, ShardReport, TreeReport};
-    use ringkeeper_wire::base::{ServerId, Zxid};
+    use ringkeeper_wire::base::ServerId;
 
     use super::*;
 
@@ -175,13 +175,8 @@ mod tests {
 
     #[test]
     fn a_leader_shows_its_learners_and_a_follower_only_the_size_of_the_quorum() {
-        let learner = |number, votes, observes, synced| LearnerState {
-            server: ServerId(number),
-            votes,
-            observes,
-            synced,
-            acked: Zxid::ZERO,
-        };
+        let learner =
+            |number, votes, observes, synced| LearnerState { server: ServerId(number), votes, observes, synced };
         let learners = vec![
             learner(1, true, false, true),
             learner(2, true, false, false),

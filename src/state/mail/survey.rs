@@ -437,8 +437,6 @@ pub struct LearnerState {
     pub observes: bool,
     /// The learner serves, is not silent, and has acknowledged all that was proposed a second ago.
     pub synced: bool,
-    /// The last transaction it acknowledged.
-    pub acked: Zxid,
 }
 
 /// The result of a survey.

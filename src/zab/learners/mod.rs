@@ -554,7 +554,6 @@ impl Learners {
             votes: link.role.votes(),
             observes: link.role.observes(),
             synced: self.is_in_sync(link),
-            acked: link.acked,
         })
     }
 }
