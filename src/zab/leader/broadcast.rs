@@ -156,15 +156,12 @@ fn encode<'a>(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use ringkeeper_wire::base::{Instant, ServerId};
-    use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION};
+    use ringkeeper_wire::base::Instant;
     use ringkeeper_wire::codec::peer_stream::PacketStream;
 
     use super::*;
-    use crate::leader::tests::{FROM, elected, limits};
-    use crate::{MasterEffect, Member, Timing, View};
+    use crate::MasterEffect;
+    use crate::leader::tests::{FROM, ack_epoch, elected, leader_of, learner_info};
 
     const LINK: LinkId = LinkId(1);
     const EPOCH: i64 = 1 << 32;
@@ -172,17 +169,11 @@ mod tests {
     /// Server 1 of three, leading epoch 1 with server 2 behind `LINK`.
     fn established() -> Leader {
         let (now, mut out) = (Instant(0), Vec::new());
-        let member = |id| Member { id, addresses: Vec::new(), observer: false, client: None, secure_client: None };
-        let members = (1..=3).map(|id| (ServerId(id), member(ServerId(id)))).collect();
-        let view = View { members, groups: BTreeMap::new(), weights: BTreeMap::new(), version: 0 };
-        let timing = Timing { tick_ms: 1000, init_ms: 1000, sync_ms: 1000, ping_ms: 100 };
-        let mut leader = Leader::new(elected(1, &[2]), view.into(), limits(timing), now, &mut out);
-        let info = LearnerInfo { server: ServerId(2), protocol_version: PROTOCOL_VERSION, config_version: 0 };
+        let mut leader = leader_of(elected(1, &[2]), &[1, 2, 3]);
         leader.on_link(LINK, FROM, now, &mut out);
-        receive(&mut leader, &Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode()));
+        receive(&mut leader, &learner_info(PacketKind::FollowerInfo, 2, 0));
         leader.on_promised(now, &mut out);
-        let promise = AckEpoch { current_epoch: 0 };
-        receive(&mut leader, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise.encode()));
+        receive(&mut leader, &ack_epoch(Zxid::ZERO));
         leader.on_adopted(now, &mut out);
         leader.follow(LINK, Zxid::ZERO, Zxid::ZERO, "", &mut out);
         receive(&mut leader, &Packet::bare(PacketKind::Ack, Zxid(EPOCH)));

@@ -327,37 +327,18 @@ impl Learners {
 #[cfg(test)]
 mod tests {
     use ringkeeper_state::journal::Durable;
-    use ringkeeper_wire::base::ServerId;
-    use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+    use ringkeeper_wire::codec::peer::Packet;
 
     use super::*;
-    use crate::leader::tests::{FROM, TIMING, elected, limits};
-    use crate::{Leader, LeaderEffect, View};
+    use crate::leader::tests::{join, only_voter};
+    use crate::{Leader, LeaderEffect};
 
-    const OBSERVER: LinkId = LinkId(1);
-
-    fn packet(kind: PacketKind, zxid: Zxid, data: Bytes) -> Vec<u8> {
-        Packet::with(kind, zxid, data).to_bytes().to_vec()
-    }
+    const OBSERVER: LinkId = LinkId(2);
 
     /// An established leader that is the only voter, with an observer that is to be synchronized.
-    fn leader(out: &mut Vec<LeaderEffect>) -> Leader {
-        let view = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3\nversion=0";
-        let view = View::parse(view).unwrap().into();
-        let now = Instant(0);
-        let mut leader = Leader::new(elected(1, &[]), view, limits(TIMING), now, out);
-        leader.on_promised(now, out);
-        leader.on_adopted(now, out);
-        assert!(leader.is_established());
-        let info = LearnerInfo { server: ServerId(2), protocol_version: PROTOCOL_VERSION, config_version: 0 };
-        leader.on_link(OBSERVER, FROM, now, out);
-        leader.on_bytes(OBSERVER, &packet(PacketKind::ObserverInfo, Zxid::ZERO, info.encode()), now, out);
-        let promise = AckEpoch { current_epoch: 0 }.encode();
-        leader.on_bytes(OBSERVER, &packet(PacketKind::AckEpoch, Zxid(-1), promise), now, out);
-        assert!(
-            out.iter().any(|effect| matches!(effect, LeaderEffect::Learner(MasterEffect::Sync { link: OBSERVER, .. })))
-        );
-        out.clear();
+    fn leader() -> Leader {
+        let mut leader = only_voter(&[2]);
+        join(&mut leader, 2, PacketKind::ObserverInfo);
         leader
     }
 
@@ -373,11 +354,8 @@ mod tests {
     fn feed(leader: &mut Leader, through: Zxid, out: &mut Vec<LeaderEffect>) {
         let committed = leader.last_committed();
         let first_packet = Bytes::from_static(b"snap");
-        leader.learners_mut().feed_snapshot(OBSERVER, (through, committed), first_packet, chunks(5), out);
-    }
-
-    fn chunks(count: u8) -> impl Iterator<Item = Bytes> {
-        (0..count).map(|number| Bytes::from(vec![number]))
+        let chunks = (0..5u8).map(|number| Bytes::from(vec![number]));
+        leader.learners_mut().feed_snapshot(OBSERVER, (through, committed), first_packet, chunks, out);
     }
 
     /// Lets time pass, in milliseconds, without a pause of the leader's own.
@@ -387,8 +365,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_leaves_as_fast_as_it_is_taken_and_nothing_overtakes_it() {
-        let mut out = Vec::new();
-        let mut leader = leader(&mut out);
+        let (mut leader, mut out) = (leader(), Vec::new());
         let zxid = Zxid(1 << 32 | 1);
         leader.propose([(zxid, Bytes::from_static(b"record"))], &mut out);
         feed(&mut leader, zxid, &mut out);
@@ -423,8 +400,7 @@ mod tests {
 
     #[test]
     fn a_learner_that_takes_nothing_of_its_snapshot_is_dropped() {
-        let mut out = Vec::new();
-        let mut leader = leader(&mut out);
+        let (mut leader, mut out) = (leader(), Vec::new());
         feed(&mut leader, Zxid::ZERO, &mut out);
         leader.follow(OBSERVER, Zxid::ZERO, Zxid::ZERO, "version=0", &mut out);
         pass(&mut leader, 0, 1_600, &mut out);
@@ -433,8 +409,7 @@ mod tests {
 
     #[test]
     fn what_waits_behind_a_snapshot_is_bounded() {
-        let mut out = Vec::new();
-        let mut leader = leader(&mut out);
+        let (mut leader, mut out) = (leader(), Vec::new());
         feed(&mut leader, Zxid::ZERO, &mut out);
         leader.learners_mut().links.get_mut(&OBSERVER).unwrap().backlog.as_mut().unwrap().memory_bytes_max = 1000;
         leader.follow(OBSERVER, Zxid::ZERO, Zxid::ZERO, "version=0", &mut out);
@@ -455,14 +430,13 @@ mod tests {
     /// The range of a learner that has just promised, with one write behind it.
     fn awaiting_range(leader: &mut Leader, out: &mut Vec<LeaderEffect>) {
         leader.learners_mut().await_range(OBSERVER, Packet::bare(PacketKind::Diff, Zxid(1 << 32)).to_bytes());
-        leader.learners_mut().feed(OBSERVER, packet(PacketKind::Commit, Zxid(9), Bytes::new()).into(), out);
+        leader.learners_mut().feed(OBSERVER, Packet::bare(PacketKind::Commit, Zxid(9)).to_bytes(), out);
         leader.follow(OBSERVER, Zxid::ZERO, Zxid::ZERO, "version=0", out);
     }
 
     #[test]
     fn nothing_of_a_range_leaves_before_it_is_proven_and_nothing_overtakes_it() {
-        let mut out = Vec::new();
-        let mut leader = leader(&mut out);
+        let (mut leader, mut out) = (leader(), Vec::new());
         awaiting_range(&mut leader, &mut out);
         leader.learners_mut().on_drained(OBSERVER, Instant(0), &mut out);
         let zxid = Zxid(1 << 32 | 1);
@@ -492,8 +466,7 @@ mod tests {
 
     #[test]
     fn in_the_place_of_a_range_that_cannot_be_read_comes_a_snapshot() {
-        let mut out = Vec::new();
-        let mut leader = leader(&mut out);
+        let (mut leader, mut out) = (leader(), Vec::new());
         awaiting_range(&mut leader, &mut out);
         leader.learners_mut().on_range_refused(OBSERVER, Instant(0));
         feed(&mut leader, Zxid::ZERO, &mut out);
@@ -508,8 +481,7 @@ mod tests {
 
     #[test]
     fn a_range_that_is_never_proven_costs_the_link() {
-        let mut out = Vec::new();
-        let mut leader = leader(&mut out);
+        let (mut leader, mut out) = (leader(), Vec::new());
         awaiting_range(&mut leader, &mut out);
         pass(&mut leader, 0, 1_600, &mut out);
         assert!(!leader.learners().has(OBSERVER));

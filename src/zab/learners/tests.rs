@@ -4,12 +4,11 @@
 //! A cell names the next stage. `=` means that nothing happens, `+` means the same stage with some effect, and `x`
 //! means that the link is closed.
 
-use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, Xid, Zxid, assert_grid};
-use ringkeeper_wire::codec::peer::{AckEpoch, Forwarded, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+use ringkeeper_wire::base::{Instant, LinkId, SessionId, Xid, Zxid, assert_grid};
+use ringkeeper_wire::codec::peer::{Forwarded, Packet, PacketKind};
 
 use crate::Leader;
-use crate::leader::tests::{FROM, TIMING, elected, limits};
-use crate::view::tests::view_of;
+use crate::leader::tests::{FROM, TIMING, ack_epoch, elected, leader_of, learner_info};
 
 const GRID: &str = "              FOLLOWERINFO  ACKEPOCH  ACK    PING  REQUEST  unknown  silence
 Unidentified  Waiting       x         x      x     x        x        x
@@ -31,8 +30,7 @@ fn the_grid_is_as_printed() {
 }
 
 fn reach(stage: &str) -> Leader {
-    let view = view_of(&[1, 2, 3, 4, 5], &[]).into();
-    let mut leader = Leader::new(elected(1, &[2, 3]), view, limits(TIMING), NOW, &mut Vec::new());
+    let mut leader = leader_of(elected(1, &[2, 3]), &[1, 2, 3, 4, 5]);
     for link in [LINK, BESIDE] {
         leader.on_link(link, FROM, NOW, &mut Vec::new());
     }
@@ -73,12 +71,8 @@ fn name(leader: &Leader) -> String {
 fn handle(leader: &mut Leader, link: LinkId, event: &str) -> bool {
     let (mut out, epoch) = (Vec::new(), Zxid::begin_of(1));
     let packet = match event {
-        "FOLLOWERINFO" => {
-            let server = ServerId(link.0 as i64);
-            let info = LearnerInfo { server, protocol_version: PROTOCOL_VERSION, config_version: 0 };
-            Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode())
-        }
-        "ACKEPOCH" => Packet::with(PacketKind::AckEpoch, Zxid::ZERO, AckEpoch { current_epoch: 0 }.encode()),
+        "FOLLOWERINFO" => learner_info(PacketKind::FollowerInfo, link.0 as i64, 0),
+        "ACKEPOCH" => ack_epoch(Zxid::ZERO),
         "ACK" => Packet::bare(PacketKind::Ack, epoch),
         "PING" => Packet::bare(PacketKind::Ping, epoch),
         "REQUEST" => {

@@ -1,15 +1,13 @@
 //! Tests how a leader chooses its epoch, and when it gives up waiting for a quorum.
 
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
-use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
-use super::{FROM, TIMING, at, elected, five, is_closed, limits, receive, send_follower_info};
+use super::{TIMING, ack_epoch, at, elected, five, is_closed, leader_of, limits, receive, send_follower_info};
 use crate::view::tests::view_of;
 use crate::{Elected, Leader, LeaderEffect};
 
 fn waiting_leader(epoch_wait_ms_max: Option<u64>) -> Leader {
-    let elected = Elected { epoch_wait_ms_max, ..elected(1, &[2, 3]) };
-    Leader::new(elected, view_of(&[1, 2, 3, 4, 5], &[]).into(), limits(TIMING), at(0), &mut Vec::new())
+    leader_of(Elected { epoch_wait_ms_max, ..elected(1, &[2, 3]) }, &[1, 2, 3, 4, 5])
 }
 
 fn gives_up(leader: &mut Leader, voter: i64, ms: u64) -> bool {
@@ -50,8 +48,7 @@ fn a_leader_whose_voters_have_found_a_better_one_gives_up() {
 
 #[test]
 fn a_leader_nobody_comes_to_does_not_wait_for_init_limit() {
-    let elected = Elected { gather_ms_max: 50, ..elected(1, &[2, 3]) };
-    let mut leader = Leader::new(elected, view_of(&[1, 2, 3], &[]).into(), limits(TIMING), at(0), &mut Vec::new());
+    let mut leader = leader_of(Elected { gather_ms_max: 50, ..elected(1, &[2, 3]) }, &[1, 2, 3]);
     let mut out = Vec::new();
     leader.on_tick(at(50), &mut out);
     assert!(out.is_empty(), "{out:?}");
@@ -61,8 +58,7 @@ fn a_leader_nobody_comes_to_does_not_wait_for_init_limit() {
 
 #[test]
 fn a_leader_whose_voter_came_and_left_does_not_wait_for_init_limit() {
-    let elected = Elected { gather_ms_max: 50, ..elected(1, &[2, 3]) };
-    let mut leader = Leader::new(elected, view_of(&[1, 2, 3], &[]).into(), limits(TIMING), at(0), &mut Vec::new());
+    let mut leader = leader_of(Elected { gather_ms_max: 50, ..elected(1, &[2, 3]) }, &[1, 2, 3]);
     send_follower_info(&mut leader, 2, 2, 0, 0);
     let mut out = Vec::new();
     leader.on_tick(at(51), &mut out);
@@ -75,12 +71,7 @@ fn a_leader_whose_voter_came_and_left_does_not_wait_for_init_limit() {
 #[test]
 fn a_leader_whose_epoch_is_decided_does_not_care_who_looks() {
     let mut leader = waiting_leader(Some(0));
-    for server in [2, 3] {
-        let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
-        leader.on_link(LinkId(server as u64), FROM, at(0), &mut Vec::new());
-        let packet = Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode());
-        receive(&mut leader, server as u64, &packet, at(0));
-    }
+    (2..=3).for_each(|server| _ = send_follower_info(&mut leader, server, server as i64, 0, 0));
     assert!(!gives_up(&mut leader, 2, 500));
 }
 
@@ -122,7 +113,7 @@ fn a_leader_whose_voters_know_more_gives_up() {
     let mut out = Vec::new();
     (2..=4).for_each(|server| _ = send_follower_info(&mut leader, server, server as i64, 0, 0));
     leader.on_promised(at(0), &mut out);
-    let ahead = Packet::with(PacketKind::AckEpoch, Zxid(7), AckEpoch { current_epoch: 0 }.encode());
+    let ahead = ack_epoch(Zxid(7));
     let gives_up = |leader: &mut Leader, link| {
         receive(leader, link, &ahead, at(0)).iter().any(|effect| matches!(effect, LeaderEffect::Abdicate { .. }))
     };
@@ -133,9 +124,7 @@ fn a_leader_whose_voters_know_more_gives_up() {
 /// Clients wait for the announced epoch, and would be disconnected for any other.
 #[test]
 fn an_announced_epoch_is_the_one_that_begins() {
-    let elected = Elected { accepted: 4, announced: Some(9), ..elected(1, &[]) };
-    let mut out = Vec::new();
-    let mut leader = Leader::new(elected, view_of(&[1, 2, 3], &[]).into(), limits(TIMING), at(0), &mut out);
+    let mut leader = leader_of(Elected { accepted: 4, announced: Some(9), ..elected(1, &[]) }, &[1, 2, 3]);
     let promises = |out: &[LeaderEffect]| out.iter().any(|it| matches!(it, LeaderEffect::Promise { epoch: 9 }));
     assert!(
         !promises(&send_follower_info(&mut leader, 20, 2, 700, 0)),

@@ -5,11 +5,10 @@
 
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, assert_grid};
-use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
-use super::{FROM, TIMING, elected, limits};
+use super::{FROM, TIMING, ack_epoch, elected, leader_of, learner_info};
 use crate::Leader;
-use crate::view::tests::view_of;
 
 const GRID: &str = "              joins         promised      ACKEPOCH      adopted       ACK           own_disk      voter_gone    disloyal      initLimit
 Gathering     Promising     =             =             =             =             =             =             =             x
@@ -32,8 +31,7 @@ fn the_grid_is_as_printed() {
 
 /// Builds a leader in this stage, with server 2 as the only follower.
 fn reach(stage: &str) -> Leader {
-    let mut leader =
-        Leader::new(elected(1, &[2]), view_of(&[1, 2, 3], &[]).into(), limits(TIMING), NOW, &mut Vec::new());
+    let mut leader = leader_of(elected(1, &[2]), &[1, 2, 3]);
     let path: &[&str] = match stage {
         "Over" => &["initLimit"],
         _ => &["joins", "promised", "ACKEPOCH", "adopted", "ACK"],
@@ -69,17 +67,12 @@ fn handle(leader: &mut Leader, event: &str) -> bool {
         "joins" => {
             // Server 3, if server 2 is there already.
             let server = if leader.learners().has(LINK) { 3 } else { 2 };
-            let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
-            let packet = Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode());
+            let packet = learner_info(PacketKind::FollowerInfo, server, 0);
             leader.on_link(LinkId(server as u64), FROM, NOW, &mut out);
             leader.on_bytes(LinkId(server as u64), &packet.to_bytes(), NOW, &mut out);
         }
         "promised" => leader.on_promised(NOW, &mut out),
-        "ACKEPOCH" => {
-            let promise = AckEpoch { current_epoch: 0 }.encode();
-            let packet = Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise);
-            leader.on_bytes(LINK, &packet.to_bytes(), NOW, &mut out);
-        }
+        "ACKEPOCH" => leader.on_bytes(LINK, &ack_epoch(Zxid::ZERO).to_bytes(), NOW, &mut out),
         "adopted" => {
             leader.on_adopted(NOW, &mut out);
             leader.follow(LINK, Zxid::ZERO, Zxid::ZERO, "version=0", &mut Vec::new());

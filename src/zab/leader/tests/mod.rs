@@ -45,6 +45,22 @@ pub(crate) fn elected(me: i64, by: &[i64]) -> Elected {
     }
 }
 
+/// A newly elected leader of these voters.
+pub(crate) fn leader_of(elected: Elected, voters: &[i64]) -> Leader {
+    Leader::new(elected, view_of(voters, &[]).into(), limits(TIMING), at(0), &mut Vec::new())
+}
+
+/// FOLLOWERINFO or OBSERVERINFO of a server that has promised the epoch `accepted`.
+pub(crate) fn learner_info(kind: PacketKind, server: i64, accepted: i64) -> Packet {
+    let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
+    Packet::with(kind, Zxid::begin_of(accepted), info.encode())
+}
+
+/// ACKEPOCH of a learner in epoch 0, whose log ends with `last`.
+pub(crate) fn ack_epoch(last: Zxid) -> Packet {
+    Packet::with(PacketKind::AckEpoch, last, AckEpoch { current_epoch: 0 }.encode())
+}
+
 fn at(ms: u64) -> Instant {
     Instant(ms * 1000)
 }
@@ -56,18 +72,16 @@ fn receive(leader: &mut Leader, link: u64, packet: &Packet, now: Instant) -> Vec
 }
 
 /// Connects `server` on the link with the same number, and runs the handshake until synchronization is due.
-fn join(leader: &mut Leader, server: i64, kind: PacketKind) {
-    let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
+pub(crate) fn join(leader: &mut Leader, server: i64, kind: PacketKind) {
     leader.on_link(LinkId(server as u64), FROM, at(0), &mut Vec::new());
-    receive(leader, server as u64, &Packet::with(kind, Zxid::ZERO, info.encode()), at(0));
-    let promise = AckEpoch { current_epoch: 0 }.encode();
-    let effects = receive(leader, server as u64, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(0));
+    receive(leader, server as u64, &learner_info(kind, server, 0), at(0));
+    let effects = receive(leader, server as u64, &ack_epoch(Zxid::ZERO), at(0));
     let asked = |effect: &LeaderEffect| matches!(effect, LeaderEffect::Learner(MasterEffect::Sync { .. }));
     assert!(effects.iter().any(asked), "{effects:?}");
 }
 
 /// An established leader that is the only voter, and allows two synchronizations of each kind.
-fn only_voter(observers: &[i64]) -> Leader {
+pub(crate) fn only_voter(observers: &[i64]) -> Leader {
     only_voter_with(TIMING, observers)
 }
 
@@ -118,17 +132,9 @@ fn one_of_five() -> Leader {
     let view = view_of(&[1, 2, 3, 4, 5], &[6]);
     let limits = LearnerLimits { snap_syncs_max: 2, ..limits(TIMING) };
     let mut leader = Leader::new(elected(1, &[2, 3]), view.into(), limits, at(0), &mut out);
-    for server in 2..=5 {
-        let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
-        leader.on_link(LinkId(server as u64), FROM, at(0), &mut Vec::new());
-        let packet = Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode());
-        receive(&mut leader, server as u64, &packet, at(0));
-    }
+    (2..=5).for_each(|server| _ = send_follower_info(&mut leader, server, server as i64, 0, 0));
     leader.on_promised(at(0), &mut out);
-    for server in 2..=5 {
-        let promise = AckEpoch { current_epoch: 0 }.encode();
-        receive(&mut leader, server, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(0));
-    }
+    (2..=5).for_each(|server| _ = receive(&mut leader, server, &ack_epoch(Zxid::ZERO), at(0)));
     leader.on_adopted(at(0), &mut out);
     leader
 }
@@ -430,10 +436,8 @@ fn requests_of_a_learner_that_does_not_serve_cost_its_link() {
 }
 
 fn send_follower_info(leader: &mut Leader, link: u64, server: i64, accepted: i64, ms: u64) -> Vec<LeaderEffect> {
-    let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
-    let mut out = Vec::new();
+    let (packet, mut out) = (learner_info(PacketKind::FollowerInfo, server, accepted), Vec::new());
     leader.on_link(LinkId(link), FROM, at(ms), &mut out);
-    let packet = Packet::with(PacketKind::FollowerInfo, Zxid::begin_of(accepted), info.encode());
     leader.on_bytes(LinkId(link), &packet.to_bytes(), at(ms), &mut out);
     out
 }
@@ -480,8 +484,7 @@ fn reconnect_for_three_seconds(init_ms: u64, syncs: std::ops::RangeInclusive<usi
         let (link, ms) = (attempt + 2, attempt * 10);
         leader.learners_mut().on_gone(LinkId(link - 1));
         send_follower_info(&mut leader, link, 2, 0, ms);
-        let promise = AckEpoch { current_epoch: 0 }.encode();
-        count += asks(&receive(&mut leader, link, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(ms)));
+        count += asks(&receive(&mut leader, link, &ack_epoch(Zxid::ZERO), at(ms)));
     }
     assert!(syncs.contains(&count), "{count} times in three seconds");
     let mut out = Vec::new();
