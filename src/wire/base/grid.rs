@@ -22,6 +22,24 @@ pub fn assert_grid(grid: &str, outcome: impl Fn(&str, &str) -> String) {
     assert!(found == expected[1..], "the grid is now:\n{printed}");
 }
 
+/// As [`assert_grid`], for a machine with stages. `reach` builds it in a stage, `name` tells its stage, and `handle`
+/// applies an event and returns whether that had any effect.
+///
+/// A cell names the next stage. `=` means that nothing happens, `+` means the same stage with some effect, and `x`
+/// means the stage `Over`.
+pub fn assert_stages<M>(grid: &str, reach: fn(&str) -> M, name: fn(&M) -> String, handle: fn(&mut M, &str) -> bool) {
+    assert_grid(grid, |stage, event| {
+        let mut machine = reach(stage);
+        assert_eq!(name(&machine), stage);
+        let has_effect = handle(&mut machine, event);
+        match name(&machine) {
+            after if after == stage => if has_effect { "+" } else { "=" }.to_owned(),
+            after if after == "Over" => "x".to_owned(),
+            after => after,
+        }
+    });
+}
+
 #[test]
 #[should_panic(expected = "b     =     off\n")]
 fn a_cell_that_is_not_as_printed_is_told() {

@@ -24,7 +24,7 @@ pub use acl::{Acl, AclList, AuthIds, Id, OPEN_ACL, Perms, open_acl};
 pub use allowance::Allowance;
 pub use error::ErrorCode;
 #[cfg(any(test, feature = "testing"))]
-pub use grid::assert_grid;
+pub use grid::{assert_grid, assert_stages};
 pub use hash::{HashSecret, KeyedHash};
 pub use ids::{ConnId, Epoch, LinkId, Origin, PeerAddress, ServerId, SessionId, ShardId, Xid, Zxid};
 pub use rng::SplitMix64;

@@ -4,7 +4,7 @@
 //! means that the learner leaves the leader.
 
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Instant, ServerId, Zxid, assert_grid};
+use ringkeeper_wire::base::{Instant, ServerId, Zxid, assert_stages};
 use ringkeeper_wire::codec::peer::{LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
 use super::{Learner, Summary};
@@ -29,7 +29,7 @@ const NOW: Instant = Instant(0);
 
 #[test]
 fn the_grid_is_as_printed() {
-    assert_grid(GRID, outcome);
+    assert_stages(GRID, reach, name, handle);
 }
 
 /// Builds a learner in this stage.
@@ -52,18 +52,7 @@ fn reach(stage: &str) -> Learner {
         }
         handle(&mut learner, event);
     }
-    assert_eq!(name(&learner), stage);
     learner
-}
-
-fn outcome(stage: &str, event: &str) -> String {
-    let mut learner = reach(stage);
-    let asks = handle(&mut learner, event);
-    match name(&learner) {
-        after if after == stage => if asks { "+" } else { "=" }.to_owned(),
-        after if after == "Over" => "x".to_owned(),
-        after => after,
-    }
 }
 
 fn name(learner: &Learner) -> String {

@@ -4,7 +4,7 @@
 //! A cell names the next stage. `=` means that nothing happens, `+` means the same stage with some effect, and `x`
 //! means that the link is closed.
 
-use ringkeeper_wire::base::{Instant, LinkId, SessionId, Xid, Zxid, assert_grid};
+use ringkeeper_wire::base::{Instant, LinkId, SessionId, Xid, Zxid, assert_stages};
 use ringkeeper_wire::codec::peer::{Forwarded, Packet, PacketKind};
 
 use crate::Leader;
@@ -26,7 +26,7 @@ const BESIDE: LinkId = LinkId(3);
 
 #[test]
 fn the_grid_is_as_printed() {
-    assert_grid(GRID, outcome);
+    assert_stages(GRID, reach, name, |leader, event| handle(leader, LINK, event));
 }
 
 fn reach(stage: &str) -> Leader {
@@ -50,17 +50,7 @@ fn reach(stage: &str) -> Leader {
         }
         handle(&mut leader, link, event);
     }
-    assert_eq!(name(&leader), stage);
     leader
-}
-
-fn outcome(stage: &str, event: &str) -> String {
-    let mut leader = reach(stage);
-    let does = handle(&mut leader, LINK, event);
-    match name(&leader) {
-        after if after == stage => if does { "+" } else { "=" }.to_owned(),
-        after => after,
-    }
 }
 
 fn name(leader: &Leader) -> String {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Instant, ServerId, Zxid, assert_grid};
+use ringkeeper_wire::base::{Instant, ServerId, Zxid, assert_stages};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
 use super::{Election, ElectionSettings};
@@ -24,7 +24,7 @@ const NOW: Instant = Instant(0);
 
 #[test]
 fn the_grid_is_as_printed() {
-    assert_grid(GRID, outcome);
+    assert_stages(GRID, reach, name, handle);
 }
 
 fn reach(stage: &str) -> Election {
@@ -38,26 +38,14 @@ fn reach(stage: &str) -> Election {
         other => panic!("no such stage: {other}"),
     };
     path.iter().for_each(|event| _ = handle(&mut election, event));
-    assert_eq!(name(&election), stage);
     election
 }
 
-fn outcome(stage: &str, event: &str) -> String {
-    let mut election = reach(stage);
-    let asks = handle(&mut election, event);
-    match name(&election) {
-        after if after == stage => if asks { "+" } else { "=" }.to_owned(),
-        after => after.to_owned(),
-    }
-}
-
-fn name(election: &Election) -> &'static str {
+fn name(election: &Election) -> String {
     match election.state {
-        PeerState::Looking if election.decide_at.is_some() => "Finalizing",
-        PeerState::Looking => "Proposing",
-        PeerState::Following => "Following",
-        PeerState::Leading => "Leading",
-        PeerState::Observing => "Observing",
+        PeerState::Looking if election.decide_at.is_some() => "Finalizing".to_owned(),
+        PeerState::Looking => "Proposing".to_owned(),
+        role => format!("{role:?}"),
     }
 }
 

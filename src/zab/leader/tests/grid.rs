@@ -4,7 +4,7 @@
 //! means that the leader gives up.
 
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, assert_grid};
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, assert_stages};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
 use super::{FROM, TIMING, ack_epoch, elected, leader_of, learner_info};
@@ -26,7 +26,7 @@ const LINK: LinkId = LinkId(2);
 
 #[test]
 fn the_grid_is_as_printed() {
-    assert_grid(GRID, outcome);
+    assert_stages(GRID, reach, name, handle);
 }
 
 /// Builds a leader in this stage, with server 2 as the only follower.
@@ -42,18 +42,7 @@ fn reach(stage: &str) -> Leader {
         }
         handle(&mut leader, event);
     }
-    assert_eq!(name(&leader), stage);
     leader
-}
-
-fn outcome(stage: &str, event: &str) -> String {
-    let mut leader = reach(stage);
-    let asks = handle(&mut leader, event);
-    match name(&leader) {
-        after if after == stage => if asks { "+" } else { "=" }.to_owned(),
-        after if after == "Over" => "x".to_owned(),
-        after => after,
-    }
 }
 
 fn name(leader: &Leader) -> String {
