@@ -82,26 +82,3 @@ pub(super) fn is_question(notification: &Notification) -> bool {
     (notification.state, notification.zxid, notification.election_epoch) == (PeerState::Looking, Zxid::NONE, 0)
         && Epoch(notification.peer_epoch) == QUESTION_EPOCH
 }
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::ElectionSettings;
-    use crate::view::tests::view_of;
-
-    #[test]
-    fn a_leader_that_is_back_without_its_data_does_not_believe_its_followers() {
-        let (me, now, mut out) = (ServerId(3), Instant(0), Vec::new());
-        let mut election = Election::new(me, Arc::new(view_of(&[1, 2, 3], &[])), ElectionSettings::default(), now);
-        election.look(None, 1, now, &mut out);
-        let (state, zxid) = (PeerState::Following, Zxid::ZERO);
-        let notification =
-            Notification { state, leader: me, zxid, election_epoch: 1, peer_epoch: 1, version: 2, config: None };
-        for follower in [1, 2] {
-            election.on_notification(ServerId(follower), notification.clone(), now, &mut out);
-        }
-        assert_eq!(election.state(), PeerState::Looking);
-    }
-}

@@ -51,6 +51,12 @@ impl Harness {
         self.taken()
     }
 
+    /// A peer connects and sends its preamble.
+    fn called(&mut self, link: u64, server: i64, address: Option<(&str, u16)>) -> Vec<MeshEffect> {
+        self.accepted(link);
+        self.bytes(link, &preamble(server, address))
+    }
+
     fn connected(&mut self, link: u64) -> Vec<MeshEffect> {
         self.mesh.on_connected(LinkId(link), self.now, &mut self.out);
         self.taken()
@@ -151,8 +157,7 @@ fn a_larger_peer_that_never_dials_back_is_asked_again() {
 fn a_smaller_peer_that_dials_is_dialled_back_where_the_configuration_says() {
     for said in [Some(("10.1.1.1", 77)), Some(("0.0.0.0", 3001)), None, Some(("h", 0))] {
         let mut member = harness();
-        member.accepted(1);
-        assert_eq!(member.bytes(1, &preamble(1, said)), [close(1), dial(2, 1)]);
+        assert_eq!(member.called(1, 1, said), [close(1), dial(2, 1)]);
     }
 }
 
@@ -162,8 +167,7 @@ fn a_smaller_peer_that_lost_its_link_gets_a_new_one() {
     member.send(1, "a");
     member.connected(2);
     member.wait(250);
-    member.accepted(1);
-    assert_eq!(member.bytes(1, &preamble(1, Some(("zk1", 3001)))), [close(1), close(2), dial(4, 1)]);
+    assert_eq!(member.called(1, 1, Some(("zk1", 3001))), [close(1), close(2), dial(4, 1)]);
     let effects = member.connected(4);
     assert_eq!(effects.last(), Some(&send(4, "a")), "the last message is said again");
 }
@@ -177,11 +181,9 @@ fn what_was_said_in_an_election_is_not_said_after_it() {
     member.send(3, "a");
     member.connected(2);
     member.mesh.set_looking(false);
-    member.accepted(1);
-    assert_eq!(member.bytes(1, &preamble(3, None)), [], "it waited for the connection");
+    assert_eq!(member.called(1, 3, None), [], "it waited for the connection");
     member.wait(250);
-    member.accepted(3);
-    member.bytes(3, &preamble(1, None));
+    member.called(3, 1, None);
     assert_eq!(member.connected(6).len(), 1, "only who calls");
 }
 
@@ -190,19 +192,16 @@ fn a_dial_that_crossed_ours_does_not_break_the_young_link() {
     let mut member = harness();
     member.send(1, "a");
     member.connected(2);
-    member.accepted(1);
-    assert_eq!(member.bytes(1, &preamble(1, Some(("zk1", 3001)))), [close(1)]);
+    assert_eq!(member.called(1, 1, Some(("zk1", 3001))), [close(1)]);
     assert!(member.is_connected(1));
 }
 
 #[test]
 fn a_larger_peer_replaces_its_link() {
     let mut member = harness();
-    member.accepted(1);
-    member.bytes(1, &preamble(3, None));
+    member.called(1, 3, None);
     member.send(3, "a");
-    member.accepted(3);
-    assert_eq!(member.bytes(3, &preamble(3, None)), [send(3, "a"), close(1)]);
+    assert_eq!(member.called(3, 3, None), [send(3, "a"), close(1)]);
     assert_eq!(member.closed(1), [], "news of the old one changes nothing");
     assert!(member.is_connected(3));
 }
@@ -211,8 +210,7 @@ fn a_larger_peer_replaces_its_link() {
 fn a_dial_that_comes_through_to_a_connected_peer_is_closed_without_a_preamble() {
     let mut member = harness();
     member.send(3, "a");
-    member.accepted(1);
-    member.bytes(1, &preamble(3, None));
+    member.called(1, 3, None);
     assert_eq!(member.connected(2), [close(2)], "a preamble would make it drop the healthy link");
 }
 
@@ -220,8 +218,7 @@ fn a_dial_that_comes_through_to_a_connected_peer_is_closed_without_a_preamble() 
 fn a_larger_peer_that_closed_is_probed_and_given_time_to_come_back() {
     let mut member = harness();
     member.mesh.set_looking(true);
-    member.accepted(1);
-    member.bytes(1, &preamble(3, None));
+    member.called(1, 3, None);
     assert_eq!(member.closed(1), [dial(2, 3)]);
     assert_eq!(member.connected(2), [close(2)], "somebody is there; it may be dialling us already");
     assert_eq!(member.wait(249), []);
@@ -230,8 +227,7 @@ fn a_larger_peer_that_closed_is_probed_and_given_time_to_come_back() {
 
     let mut member = self::harness();
     member.mesh.set_looking(true);
-    member.accepted(1);
-    member.bytes(1, &preamble(3, None));
+    member.called(1, 3, None);
     member.closed(1);
     assert_eq!(member.closed(2), [gone(&[3])], "nobody is there");
 }
@@ -263,8 +259,7 @@ fn a_voter_that_is_back_is_no_longer_unreachable() {
     member.send(3, "a");
     assert_eq!(member.closed(2), [gone(&[1])]);
     assert_eq!(member.closed(4), [gone(&[1, 3])]);
-    member.accepted(1);
-    assert_eq!(member.bytes(1, &preamble(3, None)), [send(1, "a"), gone(&[1])]);
+    assert_eq!(member.called(1, 3, None), [send(1, "a"), gone(&[1])]);
     member.wait(50);
     assert_eq!(member.connected(6).last(), Some(&gone(&[])));
 }
@@ -272,8 +267,7 @@ fn a_voter_that_is_back_is_no_longer_unreachable() {
 #[test]
 fn outside_an_election_nobody_is_dialled_without_need() {
     let mut member = harness();
-    member.accepted(1);
-    member.bytes(1, &preamble(3, None));
+    member.called(1, 3, None);
     assert_eq!(member.closed(1), []);
     assert_eq!(member.send(1, "a"), [dial(2, 1)]);
     assert_eq!(member.closed(2), []);
@@ -302,8 +296,7 @@ fn an_unfinished_message_waits_for_its_rest_and_many_come_at_once() {
 #[test]
 fn nonsense_closes_its_own_link_and_no_other() {
     let mut member = harness();
-    member.accepted(1);
-    member.bytes(1, &preamble(3, None));
+    member.called(1, 3, None);
     member.accepted(3);
     assert_eq!(member.bytes(3, b"GET / HTTP/1.1\r\n\r\n"), [close(3)], "an id, it seems, but then no message");
     member.accepted(5);
@@ -319,8 +312,7 @@ fn nonsense_closes_its_own_link_and_no_other() {
 #[test]
 fn our_own_id_from_outside_is_refused() {
     let mut member = harness();
-    member.accepted(1);
-    assert_eq!(member.bytes(1, &preamble(2, Some(("zk2", 3002)))), [close(1)]);
+    assert_eq!(member.called(1, 2, Some(("zk2", 3002))), [close(1)]);
 }
 
 #[test]
@@ -349,8 +341,7 @@ fn a_caller_without_an_id_keeps_its_link_and_gets_no_members_number() {
     let view = View::parse("server.-1=a:1:2\nserver.-2=b:1:2\nserver.3=c:1:2\nversion=0").unwrap();
     let mut member = harness_of(-2, view, PreambleVersion::V1);
     for (link, said, known_as) in [(1, i64::MAX, -3), (3, i64::MAX, -4), (5, -1, -1)] {
-        member.accepted(link);
-        assert_eq!(member.bytes(link, &preamble(said, Some(("h", 5)))), []);
+        assert_eq!(member.called(link, said, Some(("h", 5))), []);
         assert_eq!(member.send(known_as, "a"), [send(link, "a")]);
     }
 }
@@ -372,18 +363,14 @@ fn only_a_limited_number_of_unknown_peers_is_answered() {
     let mut member = harness_of(2, view_of(&[1, 2, 3], &[]), PreambleVersion::V1);
     for unknown in 0..64 {
         let link = 2 * unknown as u64 + 1;
-        member.accepted(link);
-        member.bytes(link, &preamble(100 + unknown, None));
+        member.called(link, 100 + unknown, None);
         assert!(member.is_connected(100 + unknown));
     }
-    member.accepted(1_001);
-    assert_eq!(member.bytes(1_001, &preamble(500, None)), [close(1_001)]);
+    assert_eq!(member.called(1_001, 500, None), [close(1_001)]);
     member.closed(1);
-    member.accepted(1_003);
-    member.bytes(1_003, &preamble(501, None));
+    member.called(1_003, 501, None);
     assert!(member.is_connected(501) && !member.is_connected(100));
-    member.accepted(1_005);
-    member.bytes(1_005, &preamble(3, None));
+    member.called(1_005, 3, None);
     assert!(member.is_connected(3), "a member always has its place");
 }
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Instant, ServerId, Zxid, assert_stages};
-use ringkeeper_wire::codec::vote::{Notification, PeerState};
+use ringkeeper_wire::codec::vote::PeerState;
 
-use super::{Election, ElectionSettings};
+use super::{Election, ElectionSettings, notification_of};
 use crate::view::tests::view_of;
 
 const GRID: &str = "            worse      agrees      better      earlier  later      follows    leads  no_data  refuses  time     look
@@ -76,15 +76,6 @@ fn handle(election: &mut Election, event: &str) -> bool {
         }
         other => panic!("no such event: {other}"),
     };
-    let notification = Notification {
-        state,
-        leader: ServerId(leader),
-        zxid: Zxid(zxid),
-        election_epoch: round,
-        peer_epoch: 0,
-        version: Notification::VERSION,
-        config: None,
-    };
-    election.on_notification(ServerId(from), notification, NOW, &mut out);
+    election.on_notification(ServerId(from), notification_of(state, leader, zxid, round, 0), NOW, &mut out);
     !out.is_empty()
 }

@@ -411,6 +411,15 @@ fn elected_by_others_in_this_round_is_elected() {
 }
 
 #[test]
+fn a_leader_that_is_back_without_its_data_does_not_believe_its_followers() {
+    let mut server = Harness::new(3, view_of(&[1, 2, 3], &[]));
+    server.look(-1, 1);
+    server.receive(1, notification_of(Following, 3, 0, 1, 1));
+    server.receive(2, notification_of(Following, 3, 0, 1, 1));
+    assert_eq!(server.election.state(), Looking);
+}
+
+#[test]
 fn a_server_that_has_decided_answers_looking_ones() {
     let mut server = Harness::looking(2, view_of(&[1, 2, 3], &[]));
     server.receive(1, notification_of(Looking, 2, 0, 1, 0));
@@ -531,10 +540,8 @@ const YES: bool = true;
 const NO: bool = false;
 
 fn with_oracle(me: i64, voters: &[i64]) -> Harness {
-    let now = Instant(1_000_000);
-    let settings = ElectionSettings { has_oracle: true, ..ElectionSettings::default() };
-    let election = Election::new(ServerId(me), Arc::new(view_of(voters, &[])), settings, now);
-    let mut server = Harness { election, now, out: Vec::new() };
+    let mut server = Harness::new(me, view_of(voters, &[]));
+    server.election.settings.has_oracle = true;
     server.look(7, 1);
     server
 }
@@ -610,17 +617,15 @@ fn a_server_that_joins_in_a_round_below_one_still_answers() {
 
 #[test]
 fn an_observer_asks_each_second_however_long_nobody_leads() {
-    let view = Arc::new(view_of(&[1, 2, 3], &[7]));
-    let mut election = Election::new(ServerId(7), view, ElectionSettings::default(), Instant(0));
-    election.look(None, 0, Instant(0), &mut Vec::new());
+    let mut server = Harness::new(7, view_of(&[1, 2, 3], &[7]));
+    server.look(-1, 0);
+    server.now = server.now.plus_ms(900);
     for second in 1..=12 {
-        let mut out = Vec::new();
-        election.on_tick(Instant(0).plus_ms(second * 1000), &mut out);
-        assert!(out.contains(&ElectionEffect::ConnectAll), "after {second} s");
+        server.out.clear();
+        server.wait(100);
+        assert!(server.out.contains(&ElectionEffect::ConnectAll), "after {second} s");
         // One voter's vote is not a quorum, and does not postpone the next broadcast.
-        let (state, leader, zxid, peer_epoch) = (PeerState::Following, ServerId(3), Zxid::ZERO, second as i64);
-        let notification =
-            Notification { state, leader, zxid, election_epoch: 1, peer_epoch, version: 2, config: None };
-        election.on_notification(ServerId(2), notification, Instant(0).plus_ms(second * 1000 + 900), &mut out);
+        server.now = server.now.plus_ms(900);
+        server.receive(2, notification_of(Following, 3, 0, 1, second));
     }
 }

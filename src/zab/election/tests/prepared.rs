@@ -87,14 +87,7 @@ fn empty_voters_do_not_take_a_prepared_one_for_empty() {
 #[test]
 fn initialized_voters_wait_for_a_prepared_one() {
     for (third, state) in [(Other::Prepared, Looking), (Other::Empty, Following)] {
-        let mut server = Harness::new(1, view_of(&[1, 2, 3], &[]));
-        server.election.start_election(
-            Zxid::ZERO,
-            ringkeeper_wire::base::Epoch::ZERO,
-            None,
-            server.now,
-            &mut server.out,
-        );
+        let mut server = Harness::looking(1, view_of(&[1, 2, 3], &[]));
         server.receive(3, shown_by(3, third).unwrap());
         server.receive(2, shown_by(2, Other::Initialized).unwrap());
         server.wait(1_000);
