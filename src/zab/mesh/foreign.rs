@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId};
 use ringkeeper_wire::codec::identity::{EnsembleId, Identity};
 
-use super::{LinkIds, Mesh, MeshEffect};
+use super::{Mesh, MeshEffect};
 
 const REDIAL_PAUSE_MS: u64 = 1_000;
 const LOG_INTERVAL_MS: u64 = 5_000;
@@ -40,7 +40,6 @@ impl Mesh {
         link: LinkId,
         theirs: EnsembleId,
         now: Instant,
-        ids: &mut LinkIds,
         out: &mut Vec<MeshEffect>,
     ) {
         let (Some((own, rejection)), Some(peer)) = (&self.identity, self.peers.get_mut(&from)) else { return };
@@ -61,6 +60,6 @@ impl Mesh {
         peer.link = None;
         out.push(MeshEffect::Send { link, bytes: rejection.clone() });
         self.close(link, out);
-        self.maybe_dial(from, now, ids, out);
+        self.maybe_dial(from, now, out);
     }
 }

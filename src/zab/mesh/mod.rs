@@ -138,6 +138,8 @@ pub struct Mesh {
     peers: BTreeMap<ServerId, Peer>,
     /// Every connection that is open or being opened.
     links: BTreeMap<LinkId, ElectionLink>,
+    /// Allocates the ids of all outbound links, including those outside the mesh. No id is reused.
+    pub link_ids: LinkIds,
     /// The last id given to an observer without one. Starts at 0 and only decreases.
     last_anonymous_id: i64,
     /// The voters that were last reported as unreachable. Empty unless `looking`.
@@ -158,6 +160,7 @@ impl Mesh {
             looking: false,
             peers,
             links: BTreeMap::new(),
+            link_ids: LinkIds::default(),
             last_anonymous_id: 0,
             unreachable: BTreeSet::new(),
             log_throttle: Throttle::new(5, 10_000),
@@ -196,23 +199,23 @@ impl Mesh {
     }
 
     /// Sends a peer a message, on its connection or on the next one. It replaces an older message that still waits.
-    pub fn send(&mut self, to: ServerId, bytes: Bytes, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    pub fn send(&mut self, to: ServerId, bytes: Bytes, now: Instant, out: &mut Vec<MeshEffect>) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         peer.last_message = Some(bytes.clone());
         peer.has_unsent = peer.link.is_none();
         match peer.link {
             Some(link) => out.push(MeshEffect::Send { link, bytes }),
-            None => self.maybe_dial(to, now, ids, out),
+            None => self.maybe_dial(to, now, out),
         }
     }
 
     /// Dials every voter that is not connected, without regard to when it was last tried.
-    pub fn connect_all(&mut self, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    pub fn connect_all(&mut self, now: Instant, out: &mut Vec<MeshEffect>) {
         let voters: Vec<ServerId> = self.view.voters().collect();
         for voter in voters {
             if let Some(peer) = self.peers.get_mut(&voter) {
                 peer.redial_at = None;
-                self.maybe_dial(voter, now, ids, out);
+                self.maybe_dial(voter, now, out);
             }
         }
     }
@@ -329,7 +332,7 @@ impl Mesh {
     }
 
     /// Handles received bytes. An accepted link first carries the preamble, and then notifications.
-    pub fn on_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    pub fn on_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant, out: &mut Vec<MeshEffect>) {
         match self.links.get_mut(&link) {
             Some(ElectionLink::Unidentified { from, bytes: buffer, .. }) => {
                 let from = *from;
@@ -338,9 +341,9 @@ impl Mesh {
                     Ok(None) => {}
                     Ok(Some((preamble, taken))) => {
                         let rest = buffer.split_off(taken);
-                        self.on_preamble(link, from, preamble, now, ids, out);
+                        self.on_preamble(link, from, preamble, now, out);
                         if !rest.is_empty() {
-                            self.on_bytes(link, &rest, now, ids, out);
+                            self.on_bytes(link, &rest, now, out);
                         }
                     }
                     Err(fault) => {
@@ -351,7 +354,7 @@ impl Mesh {
             }
             Some(ElectionLink::Identified { bytes: buffer, .. }) => {
                 buffer.extend_from_slice(bytes);
-                self.take_notifications(link, now, ids, out);
+                self.take_notifications(link, now, out);
             }
             Some(ElectionLink::Dialling { .. }) | None => {}
         }
@@ -359,7 +362,7 @@ impl Mesh {
 
     /// Passes on the complete notifications in the link's buffer. A malformed notification is skipped. A malformed
     /// frame closes the link.
-    fn take_notifications(&mut self, link: LinkId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    fn take_notifications(&mut self, link: LinkId, now: Instant, out: &mut Vec<MeshEffect>) {
         let Some(ElectionLink::Identified { peer, bytes }) = self.links.get_mut(&link) else { return };
         let from = *peer;
         if let Some(peer) = self.peers.get_mut(&from) {
@@ -376,7 +379,7 @@ impl Mesh {
                     // ringkeeper appends an identity trailer and signed hosts. Apache sends neither.
                     let (trailer, _signed_hosts) = IdentityTrailer::of_notification(payload);
                     if let Some(theirs) = trailer.foreign_to(own) {
-                        return self.reject_foreign(from, link, theirs, now, ids, out);
+                        return self.reject_foreign(from, link, theirs, now, out);
                     }
                     if let Some(peer) = self.peers.get_mut(&from) {
                         peer.foreign = None;
@@ -397,7 +400,7 @@ impl Mesh {
         if let Some(fault) = fault {
             self.log_fault(MeshFault::BadFrame(from, fault), now);
             out.push(MeshEffect::Close { link });
-            self.on_closed(link, now, ids, out);
+            self.on_closed(link, now, out);
         }
     }
 
@@ -408,7 +411,6 @@ impl Mesh {
         address: IpAddr,
         preamble: Preamble,
         now: Instant,
-        ids: &mut LinkIds,
         out: &mut Vec<MeshEffect>,
     ) {
         let mut from = preamble.server;
@@ -451,7 +453,7 @@ impl Mesh {
             if let Some(old_link) = old_link {
                 self.close(old_link, out);
             }
-            self.maybe_dial(from, now, ids, out);
+            self.maybe_dial(from, now, out);
         }
         self.report_unreachable(out);
     }
@@ -497,7 +499,7 @@ impl Mesh {
     }
 
     /// The peer closed, or the dial failed.
-    pub fn on_closed(&mut self, link: LinkId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    pub fn on_closed(&mut self, link: LinkId, now: Instant, out: &mut Vec<MeshEffect>) {
         let (id, connected) = match self.links.remove(&link) {
             Some(ElectionLink::Identified { peer, .. }) => (peer, true),
             Some(ElectionLink::Dialling { to, .. }) => (to, false),
@@ -513,7 +515,7 @@ impl Mesh {
             if id < self.me && !peer.has_sent_on_link && peer.foreign.is_none() {
                 peer.back_off(now);
             }
-            self.maybe_dial(id, now, ids, out);
+            self.maybe_dial(id, now, out);
         } else if peer.dialling.take_if(|(newest, _)| *newest == link).is_some() {
             // The newest dial has failed. The failure of an older, parallel dial is ignored, because the newest may
             // still succeed.
@@ -537,7 +539,7 @@ impl Mesh {
     }
 
     /// Dials the peer if a connection is wanted, unless it is connected, is being dialled, or must not be dialled yet.
-    fn maybe_dial(&mut self, to: ServerId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    fn maybe_dial(&mut self, to: ServerId, now: Instant, out: &mut Vec<MeshEffect>) {
         if !self.peers.get(&to).is_some_and(|peer| self.needs_link_to(to, peer) && peer.may_be_dialled(now)) {
             return;
         }
@@ -547,7 +549,7 @@ impl Mesh {
             (_, Some(member)) => member.election_addresses(),
             (_, None) => return,
         };
-        let link = ids.next();
+        let link = self.link_ids.next();
         peer.dialling = Some((link, now));
         peer.redial_at = None;
         // Earlier dials may be about to succeed, so they continue. Close only the oldest, to stay within `DIALS_MAX`.
@@ -586,7 +588,7 @@ impl Mesh {
     }
 
     /// Closes the links whose preamble is overdue, and starts the dials that are due.
-    pub fn on_tick(&mut self, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    pub fn on_tick(&mut self, now: Instant, out: &mut Vec<MeshEffect>) {
         debug_assert!(!self.peers.contains_key(&self.me));
         debug_assert!(self.looking || self.unreachable.is_empty());
         debug_assert!(self.peers.values().all(|it| !it.has_unsent || it.link.is_none() && it.last_message.is_some()));
@@ -598,6 +600,6 @@ impl Mesh {
         silent.into_iter().for_each(|link| self.close(link, out));
         let due = |(id, peer): (&ServerId, &Peer)| peer.next_dial_at().filter(|at| *at <= now).map(|_| *id);
         let due: Vec<ServerId> = self.peers.iter().filter_map(due).collect();
-        due.into_iter().for_each(|id| self.maybe_dial(id, now, ids, out));
+        due.into_iter().for_each(|id| self.maybe_dial(id, now, out));
     }
 }

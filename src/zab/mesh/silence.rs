@@ -7,7 +7,7 @@ use ringkeeper_wire::base::{Instant, LinkId, ServerId};
 use ringkeeper_wire::marks::mark;
 
 use super::peer::ElectionLink;
-use super::{LinkIds, Mesh, MeshEffect};
+use super::{Mesh, MeshEffect};
 use crate::detector::timers::{self, ASK_AGAIN_MS, PARALLEL_DIAL_MS, QUIET_MS};
 
 /// The most extra dials that are started in one election because an earlier dial to the same peer hangs.
@@ -36,13 +36,7 @@ impl Silence {
 impl Mesh {
     /// Asks silent voters, and redials those that have not answered. Call it on each tick during an election.
     /// `question` is a notification that every server answers.
-    pub fn probe_silent_voters(
-        &mut self,
-        question: &Bytes,
-        now: Instant,
-        ids: &mut LinkIds,
-        out: &mut Vec<MeshEffect>,
-    ) {
+    pub fn probe_silent_voters(&mut self, question: &Bytes, now: Instant, out: &mut Vec<MeshEffect>) {
         let mut dead = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(|(id, _)| self.view.is_voter(**id)) {
             let Some(link) = peer.link else { continue };
@@ -63,12 +57,12 @@ impl Mesh {
             }
         }
         for id in dead {
-            self.dial_anew(id, now, ids, out);
+            self.dial_anew(id, now, out);
         }
     }
 
     /// Starts another dial in parallel to each dial that hangs, so that a recovered network is noticed soon.
-    pub fn redial_hanging(&mut self, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    pub fn redial_hanging(&mut self, now: Instant, out: &mut Vec<MeshEffect>) {
         let hangs = |(_, since): &mut (LinkId, Instant)| {
             now.millis_since(*since) >= PARALLEL_DIAL_MS && mark("a hanging dial is replaced")
         };
@@ -80,7 +74,7 @@ impl Mesh {
                 hanging.push(*id);
             }
         }
-        hanging.into_iter().for_each(|id| self.maybe_dial(id, now, ids, out));
+        hanging.into_iter().for_each(|id| self.maybe_dial(id, now, out));
     }
 
     /// Whether the process of server `id` seems to have ended: it has no connection, and the last dial has failed.
@@ -90,10 +84,10 @@ impl Mesh {
 
     /// Closes the connection to a server and dials again. Connecting needs traffic in both directions. So if the
     /// network works in only one direction, the server no longer counts as connected.
-    pub fn dial_anew(&mut self, id: ServerId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    pub fn dial_anew(&mut self, id: ServerId, now: Instant, out: &mut Vec<MeshEffect>) {
         if let Some(link) = self.peers.get_mut(&id).and_then(|peer| peer.link.take()) {
             self.close(link, out);
-            self.maybe_dial(id, now, ids, out);
+            self.maybe_dial(id, now, out);
         }
     }
 

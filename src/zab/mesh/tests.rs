@@ -9,14 +9,13 @@ use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
 use ringkeeper_wire::marks;
 
-use super::{LinkIds, Mesh, MeshEffect, MeshSettings};
+use super::{Mesh, MeshEffect, MeshSettings};
 use crate::detector::timers::PARALLEL_DIAL_MS;
 use crate::view::View;
 use crate::view::tests::view_of;
 
 struct Harness {
     mesh: Mesh,
-    ids: LinkIds,
     now: Instant,
     out: Vec<MeshEffect>,
 }
@@ -31,7 +30,7 @@ fn harness_of(me: i64, view: View, version: PreambleVersion) -> Harness {
     let settings =
         MeshSettings { connect_timeout_ms: 5_000, identify_timeout_ms: 10_000, multi_address, dials_unlisted: true };
     let mesh = Mesh::new(ServerId(me), Arc::new(view), settings);
-    Harness { mesh, ids: LinkIds::default(), now: Instant(1_000_000), out: Vec::new() }
+    Harness { mesh, now: Instant(1_000_000), out: Vec::new() }
 }
 
 impl Harness {
@@ -41,7 +40,7 @@ impl Harness {
 
     fn send(&mut self, to: i64, text: &'static str) -> Vec<MeshEffect> {
         let bytes = Bytes::from_static(text.as_bytes());
-        self.mesh.send(ServerId(to), bytes, self.now, &mut self.ids, &mut self.out);
+        self.mesh.send(ServerId(to), bytes, self.now, &mut self.out);
         self.taken()
     }
 
@@ -63,18 +62,18 @@ impl Harness {
     }
 
     fn bytes(&mut self, link: u64, bytes: &[u8]) -> Vec<MeshEffect> {
-        self.mesh.on_bytes(LinkId(link), bytes, self.now, &mut self.ids, &mut self.out);
+        self.mesh.on_bytes(LinkId(link), bytes, self.now, &mut self.out);
         self.taken()
     }
 
     fn closed(&mut self, link: u64) -> Vec<MeshEffect> {
-        self.mesh.on_closed(LinkId(link), self.now, &mut self.ids, &mut self.out);
+        self.mesh.on_closed(LinkId(link), self.now, &mut self.out);
         self.taken()
     }
 
     fn wait(&mut self, ms: u64) -> Vec<MeshEffect> {
         self.now = self.now.plus_ms(ms);
-        self.mesh.on_tick(self.now, &mut self.ids, &mut self.out);
+        self.mesh.on_tick(self.now, &mut self.out);
         self.taken()
     }
 
@@ -245,7 +244,7 @@ fn while_looking_a_refusing_voter_is_tried_again_at_growing_intervals() {
         assert_eq!(member.wait(1), [dial(link, 1)]);
         assert_eq!(member.closed(link), [], "nothing new");
     }
-    member.mesh.connect_all(member.now, &mut member.ids, &mut member.out);
+    member.mesh.connect_all(member.now, &mut member.out);
     let dials = member.taken();
     assert_eq!(dials, [dial(18, 1), dial(20, 3)], "all voters, whatever their pause");
     assert_eq!(member.connected(18)[0], Send { link: LinkId(18), bytes: preamble(2, Some(("zk2", 3002))) });
@@ -397,7 +396,7 @@ fn a_hanging_dial_does_not_delay_the_connection_until_its_timeout() {
         assert_eq!(member.send(1, "a"), [dial(2, 1)]);
         for ms in [PARALLEL_DIAL_MS - 1, 1] {
             assert_eq!(member.wait(ms), [], "no second attempt starts early");
-            member.mesh.redial_hanging(member.now, &mut member.ids, &mut member.out);
+            member.mesh.redial_hanging(member.now, &mut member.out);
         }
         for effect in member.taken() {
             assert_eq!(effect, dial(4, 1));

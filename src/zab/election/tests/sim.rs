@@ -50,6 +50,7 @@ enum Event {
 
 struct Node {
     machines: Option<(Mesh, Election)>,
+    /// Kept while the server is down, because news of its old links may still arrive.
     ids: LinkIds,
     accepted: u64,
     /// Where each link's other end is, and when its last bytes arrive there.
@@ -159,7 +160,7 @@ impl World {
         let node = self.node(id);
         let Some((mesh, election)) = &mut node.machines else { return };
         let (mut by_mesh, mut by_election) = (Vec::new(), Vec::new());
-        mesh.on_tick(now, &mut node.ids, &mut by_mesh);
+        mesh.on_tick(now, &mut by_mesh);
         election.on_tick(now, &mut by_election);
         self.carry_out(id, by_mesh, by_election);
     }
@@ -176,7 +177,8 @@ impl World {
                     multi_address: false,
                     dials_unlisted: true,
                 };
-                let mesh = Mesh::new(id, self.view.clone(), settings);
+                let mut mesh = Mesh::new(id, self.view.clone(), settings);
+                mesh.link_ids = std::mem::take(&mut self.node(id).ids);
                 let election = Election::new(id, self.view.clone(), ElectionSettings::default(), now);
                 self.node(id).machines = Some((mesh, election));
                 self.look(id);
@@ -188,7 +190,9 @@ impl World {
                 }
             }
             Event::Kill(id) => {
-                self.node(id).machines = None;
+                if let Some((mesh, _)) = self.node(id).machines.take() {
+                    self.node(id).ids = mesh.link_ids;
+                }
                 self.node(id).dialled.clear();
                 let links: Vec<LinkId> = self.node(id).links.keys().copied().collect();
                 links.into_iter().for_each(|link| self.close(id, link));
@@ -230,7 +234,7 @@ impl World {
                     return;
                 }
                 let Some((mesh, _)) = &mut node.machines else { return };
-                mesh.on_bytes(link, &bytes, now, &mut node.ids, &mut effects);
+                mesh.on_bytes(link, &bytes, now, &mut effects);
                 self.carry_out(at, effects, Vec::new());
             }
             Event::Closed { at, link } => {
@@ -238,7 +242,7 @@ impl World {
                 node.links.remove(&link);
                 node.dialled.remove(&link);
                 let Some((mesh, _)) = &mut node.machines else { return };
-                mesh.on_closed(link, now, &mut node.ids, &mut effects);
+                mesh.on_closed(link, now, &mut effects);
                 self.carry_out(at, effects, Vec::new());
             }
             Event::CutSomeLink => {
@@ -323,8 +327,8 @@ impl World {
             let Some((mesh, election)) = &mut node.machines else { return };
             let mut effects = Vec::new();
             match effect {
-                ElectionEffect::Send { to, bytes } => mesh.send(to, bytes, now, &mut node.ids, &mut effects),
-                ElectionEffect::ConnectAll => mesh.connect_all(now, &mut node.ids, &mut effects),
+                ElectionEffect::Send { to, bytes } => mesh.send(to, bytes, now, &mut effects),
+                ElectionEffect::ConnectAll => mesh.connect_all(now, &mut effects),
                 ElectionEffect::VoterLooks { .. } | ElectionEffect::AskOracle => {}
                 ElectionEffect::Decided { leader, .. } => {
                     mesh.set_looking(false);

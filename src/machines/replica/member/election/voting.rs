@@ -37,8 +37,6 @@ pub(crate) struct Voting {
     election: Election,
     /// The connections between the election ports.
     mesh: Mesh,
-    /// Allocates the ids of all outbound links, including those outside the mesh. No id is reused.
-    link_ids: LinkIds,
     /// The leader for the next role, which then needs no election. Set after a reconfiguration, an announced epoch or a
     /// failed TRUNC, and when the leader is alive but its link is silent (rule S3). Used at most once.
     appointed_leader: Option<ServerId>,
@@ -67,7 +65,6 @@ impl Voting {
             credentials: Credentials::default(),
             election: Election::new(settings.me, settings.view.clone(), settings.election, now),
             mesh: Mesh::new(settings.me, settings.view.clone(), settings.mesh()),
-            link_ids: LinkIds::default(),
             appointed_leader: None,
             looking_since: now,
             took_ms: 0,
@@ -180,7 +177,7 @@ impl Voting {
     pub(crate) fn on_leader_silent(&mut self, cx: &mut Context<'_>) {
         let leader = self.leader();
         if mark("a silent leader is dialled anew") {
-            cx.steps.mesh(|out| self.mesh.dial_anew(leader, cx.now.mono, &mut self.link_ids, out));
+            cx.steps.mesh(|out| self.mesh.dial_anew(leader, cx.now.mono, out));
         }
         self.election.note_silent_leader();
     }
@@ -243,7 +240,7 @@ impl Voting {
     }
 
     pub(crate) fn link_ids(&mut self) -> &mut LinkIds {
-        &mut self.link_ids
+        &mut self.mesh.link_ids
     }
 
     pub(crate) fn on_accepted(&mut self, link: LinkId, from: SocketAddr, cx: &mut Context<'_>) {
@@ -255,11 +252,11 @@ impl Voting {
     }
 
     pub(crate) fn on_bytes(&mut self, link: LinkId, bytes: &[u8], cx: &mut Context<'_>) {
-        cx.steps.mesh(|out| self.mesh.on_bytes(link, bytes, cx.now.mono, &mut self.link_ids, out));
+        cx.steps.mesh(|out| self.mesh.on_bytes(link, bytes, cx.now.mono, out));
     }
 
     pub(crate) fn on_closed(&mut self, link: LinkId, cx: &mut Context<'_>) {
-        cx.steps.mesh(|out| self.mesh.on_closed(link, cx.now.mono, &mut self.link_ids, out));
+        cx.steps.mesh(|out| self.mesh.on_closed(link, cx.now.mono, out));
         self.check_former_leader(cx);
     }
 
@@ -273,11 +270,11 @@ impl Voting {
     }
 
     pub(crate) fn tick_election_links(&mut self, cx: &mut Context<'_>) {
-        cx.steps.mesh(|out| self.mesh.on_tick(cx.now.mono, &mut self.link_ids, out));
+        cx.steps.mesh(|out| self.mesh.on_tick(cx.now.mono, out));
     }
 
     pub(crate) fn connect_all(&mut self, cx: &mut Context<'_>) {
-        cx.steps.mesh(|out| self.mesh.connect_all(cx.now.mono, &mut self.link_ids, out));
+        cx.steps.mesh(|out| self.mesh.connect_all(cx.now.mono, out));
     }
 
     /// Call when the leader falls silent. Makes the mesh forget earlier connection failures, silences and queued
@@ -289,13 +286,13 @@ impl Voting {
 
     /// Starts another connection attempt beside each attempt that hangs, to notice a recovered network sooner.
     pub(crate) fn redial_hanging(&mut self, cx: &mut Context<'_>) {
-        cx.steps.mesh(|out| self.mesh.redial_hanging(cx.now.mono, &mut self.link_ids, out));
+        cx.steps.mesh(|out| self.mesh.redial_hanging(cx.now.mono, out));
     }
 
     /// Asks the voters that have been silent whom they follow, to find out whether they are reachable.
     pub(crate) fn ask_silent_voters(&mut self, cx: &mut Context<'_>) {
         let question = self.credentials.identify(&self.election.question());
-        cx.steps.mesh(|out| self.mesh.probe_silent_voters(&question, cx.now.mono, &mut self.link_ids, out));
+        cx.steps.mesh(|out| self.mesh.probe_silent_voters(&question, cx.now.mono, out));
     }
 
     /// Sends a notification, with the ensemble identity and this server's signed hosts appended.
@@ -307,7 +304,7 @@ impl Voting {
         cx: &mut Context<'_>,
     ) {
         let signed = self.credentials.identify_and_sign(notification, settings);
-        cx.steps.mesh(|out| self.mesh.send(to, signed, cx.now.mono, &mut self.link_ids, out));
+        cx.steps.mesh(|out| self.mesh.send(to, signed, cx.now.mono, out));
     }
 
     /// Tells these servers who leads.
