@@ -256,6 +256,17 @@ mod tests {
         Packet { auth: Some(auth), ..Packet::with(PacketKind::Request, Zxid::NONE, Bytes::from_static(data)) }
     }
 
+    /// The packets in `bytes`, which arrive `step` at a time.
+    fn read_in_pieces(bytes: &[u8], step: usize) -> Vec<Packet> {
+        let (mut stream, mut found) = (PacketStream::default(), Vec::new());
+        for piece in bytes.chunks(step) {
+            stream.push(piece);
+            found.extend(std::iter::from_fn(|| stream.next(MAX).unwrap()));
+        }
+        assert!(stream.is_empty());
+        found
+    }
+
     #[test]
     fn packets_come_out_as_they_went_in_however_they_are_split() {
         let packets = [
@@ -268,16 +279,7 @@ mod tests {
         let mut bytes = Vec::new();
         packets.iter().for_each(|packet| packet.encode(&mut bytes));
         for step in [1, 3, 64, bytes.len()] {
-            let mut stream = PacketStream::default();
-            let mut found = Vec::new();
-            for piece in bytes.chunks(step) {
-                stream.push(piece);
-                while let Some(packet) = stream.next(MAX).unwrap() {
-                    found.push(packet);
-                }
-            }
-            assert_eq!(found, packets, "{step} bytes at a time");
-            assert!(stream.is_empty());
+            assert_eq!(read_in_pieces(&bytes, step), packets, "{step} bytes at a time");
         }
     }
 
@@ -352,16 +354,8 @@ mod tests {
         for (sent, received) in [(&many, &few[..]), (&long, &long[..2])] {
             let packet = Packet { auth: Some(sent[..].into()), ..request("", b"data") };
             for step in [7, 1000, usize::MAX] {
-                let mut stream = PacketStream::default();
-                let mut found = Vec::new();
-                for piece in [packet.to_bytes(), next.to_bytes()].concat().chunks(step) {
-                    stream.push(piece);
-                    while let Some(packet) = stream.next(MAX).unwrap() {
-                        found.push(packet);
-                    }
-                }
+                let found = read_in_pieces(&[packet.to_bytes(), next.to_bytes()].concat(), step);
                 assert_eq!(found, [Packet { auth: Some(received.into()), ..packet.clone() }, next.clone()]);
-                assert!(stream.is_empty());
             }
         }
     }

@@ -69,10 +69,6 @@ impl Deeds {
         self.list.push(deed);
     }
 
-    pub(crate) fn on_disk(&mut self, member: usize, last: Zxid) {
-        self.push(Deed::Disk { member, last });
-    }
-
     /// A member goes on with a history that ends here. It may have heard more, and refused it.
     pub(crate) fn on_start(&mut self, member: usize, last: Zxid) {
         self.told.entry(member).or_default().retain(|zxid, _| *zxid <= last);

@@ -15,13 +15,14 @@ use ringkeeper_state::journal::{self, DiskEffect, DiskNews, Rewound};
 use ringkeeper_state::mail::{Service, ToReplica, ToShard};
 use ringkeeper_wire::base::{Instant, LinkId, Now, PeerAddress, ServerId, WallMs};
 use ringkeeper_wire::codec::peer::Packet;
+use ringkeeper_wire::codec::vote::PeerState;
 use ringkeeper_zab::View;
 
 use crate::client::Client;
 use crate::deeds::{Deed, Deeds};
 use crate::disk::Disk;
 use crate::telling::{Telling, logged};
-use crate::wire::{Saying, Wire, as_apache, end, is_looking};
+use crate::wire::{Saying, Wire, as_apache, end};
 
 const QUORUM_PORT: u16 = 2888;
 const ELECTION_PORT: u16 = 3888;
@@ -31,13 +32,9 @@ const TICK_MS: u64 = 1000;
 /// What a member hears next.
 enum News {
     Disk(DiskNews),
-    Epoch(EpochFile, i64),
-    Accepted(LinkId, PeerPort),
-    Connected(LinkId),
+    Peer(PeerNews<'static>),
     /// With the packets that end in them, and who sends them.
     Bytes(LinkId, Bytes, usize, Vec<Packet>),
-    Closed(LinkId),
-    Drained(LinkId),
     JournalRange(RangeNews),
 }
 
@@ -93,7 +90,7 @@ pub(crate) struct Stage {
     /// Pairs of members between which nothing passes.
     cuts: BTreeSet<(usize, usize)>,
     /// What was sent between them meanwhile: it arrives when the network is whole again.
-    under_way: Vec<(usize, usize, u32, News)>,
+    under_way: Vec<(usize, u32, News)>,
     accepted: u64,
     pub telling: Telling,
     pub deeds: Deeds,
@@ -175,7 +172,7 @@ impl Stage {
         self.now_ms += Replica::TICK_MS;
         let now = self.now_ms;
         for (_, member, life, link) in self.unanswered.extract_if(.., |(end, ..)| *end <= now) {
-            self.news.push_back((member, life, News::Closed(link)));
+            self.news.push_back((member, life, News::Peer(PeerNews::Closed { link })));
         }
         (1..=self.actors.len()).for_each(|member| self.tick(member));
     }
@@ -230,15 +227,8 @@ impl Stage {
         self.turn(member, |replica, now, out| match news {
             News::Disk(news) => replica.on_disk(news, now, out),
             News::JournalRange(news) => replica.on_read(ReadNews::JournalRange(news), now, out),
-            News::Epoch(file, epoch) => replica.on_peer(PeerNews::EpochWritten { file, epoch }, now, out),
-            News::Accepted(link, port) => {
-                let from = "10.0.0.1:9".parse().expect("an address");
-                replica.on_peer(PeerNews::Accepted { link, port, from }, now, out);
-            }
-            News::Connected(link) => replica.on_peer(PeerNews::Connected { link }, now, out),
+            News::Peer(news) => replica.on_peer(news, now, out),
             News::Bytes(link, bytes, ..) => replica.on_peer(PeerNews::Bytes { link, bytes: &bytes }, now, out),
-            News::Closed(link) => replica.on_peer(PeerNews::Closed { link }, now, out),
-            News::Drained(link) => replica.on_peer(PeerNews::Drained { link }, now, out),
         });
     }
 
@@ -272,7 +262,7 @@ impl Stage {
             match effect {
                 PeerEffect::Dial { link, to, timeout_ms } => self.dial(member, link, &to[0], timeout_ms),
                 PeerEffect::Send { link, bytes } => self.send(member, link, bytes),
-                PeerEffect::TellDrained { link } => self.tell(member, News::Drained(link)),
+                PeerEffect::TellDrained { link } => self.tell(member, News::Peer(PeerNews::Drained { link })),
                 PeerEffect::Close { link } => self.close(member, link),
                 PeerEffect::WriteEpoch { file, epoch } => self.ask_disk(member, DiskRequest::Epoch(file, epoch)),
                 PeerEffect::AskOracle => panic!("there is no oracle"),
@@ -290,11 +280,8 @@ impl Stage {
             self.tell_client(member, mail);
         }
         if rewinds {
-            let (now, mut out) = (self.now(), Effects::default());
-            let replica = self.actor(member).replica.as_mut().expect("it has asked for it");
-            replica.on_disk(DiskNews::Rewound(Rewound::Refused("this disk cannot rewind".to_owned())), now, &mut out);
-            replica.on_turn_end(now, &mut out);
-            self.carry_out(member, out);
+            let refusal = DiskNews::Rewound(Rewound::Refused("this disk cannot rewind".to_owned()));
+            self.turn(member, |replica, now, out| replica.on_disk(refusal, now, out));
         }
         if let Some(order) = reload {
             let (now, mut out) = (self.now(), Effects::default());
@@ -330,7 +317,7 @@ impl Stage {
                 let done = effect.done();
                 if let Some((what, zxid)) = disk.carry_out(effect) {
                     self.telling.count(member, what, zxid);
-                    self.deeds.on_disk(member, disk.last());
+                    self.deeds.push(Deed::Disk { member, last: disk.last() });
                 }
                 if let Some(news) = done {
                     self.tell(member, News::Disk(news));
@@ -343,7 +330,7 @@ impl Stage {
                 if file == EpochFile::Accepted {
                     self.deeds.push(Deed::Promise { member, epoch });
                 }
-                self.tell(member, News::Epoch(file, epoch));
+                self.tell(member, News::Peer(PeerNews::EpochWritten { file, epoch }));
             }
         }
     }
@@ -380,9 +367,7 @@ impl Stage {
                 }
             }
             ToShard::Lease(_) | ToShard::MovePending(_) | ToShard::KeeperWrites(_) | ToShard::Passwords { .. } => {}
-            ToShard::Reset(past) => {
-                actor.client.reset(*past);
-            }
+            ToShard::Reset(past) => actor.client.reset(*past),
             ToShard::Batch(entries) => {
                 for answer in actor.client.on_batch(&entries) {
                     self.telling.count(format!("client of {member}"), answer.0, answer.1);
@@ -408,7 +393,7 @@ impl Stage {
             return self.unanswered.push((self.now_ms + timeout_ms, member, life, link));
         }
         if self.actor(other).replica.is_none() {
-            return self.tell(member, News::Closed(link));
+            return self.tell(member, News::Peer(PeerNews::Closed { link }));
         }
         let port = match to.port {
             ELECTION_PORT => PeerPort::Election,
@@ -418,8 +403,9 @@ impl Stage {
         self.accepted += 1;
         let accepted = LinkId(2 * self.accepted + 1);
         self.wires.push(Wire::new(port, [(member, link), (other, accepted)]));
-        self.tell(other, News::Accepted(accepted, port));
-        self.tell(member, News::Connected(link));
+        let from = "10.0.0.1:9".parse().expect("an address");
+        self.tell(other, News::Peer(PeerNews::Accepted { link: accepted, port, from }));
+        self.tell(member, News::Peer(PeerNews::Connected { link }));
     }
 
     fn send(&mut self, member: usize, link: LinkId, bytes: Bytes) {
@@ -439,7 +425,7 @@ impl Stage {
             false => self.tell(other, news),
             true => {
                 let life = self.actor(other).life;
-                self.under_way.push((member, other, life, news));
+                self.under_way.push((other, life, news));
             }
         }
     }
@@ -456,7 +442,8 @@ impl Stage {
                     vote.peer_epoch
                 );
                 let is_question = vote.election_epoch == 0 && vote.peer_epoch == 1;
-                if is_looking(&vote) && is_voter && !is_question && self.actors[member - 1].vote != text {
+                if vote.state == PeerState::Looking && is_voter && !is_question && self.actors[member - 1].vote != text
+                {
                     self.telling.tell(member, &text);
                     self.actor(member).vote = text;
                 }
@@ -476,7 +463,7 @@ impl Stage {
         let Some(at) = self.wires.iter().position(|wire| wire.ends.contains(&(member, link))) else { return };
         let ends = self.wires.remove(at).ends;
         let (other, its) = ends[usize::from(ends[0] == (member, link))];
-        self.pass(member, other, News::Closed(its));
+        self.pass(member, other, News::Peer(PeerNews::Closed { link: its }));
     }
 
     /// Nothing passes between the two from now on; nobody is told.
@@ -487,9 +474,7 @@ impl Stage {
     /// The network is whole again. What was sent meanwhile arrives.
     pub(crate) fn heal(&mut self) {
         self.cuts.clear();
-        for (_, other, life, news) in std::mem::take(&mut self.under_way) {
-            self.news.push_back((other, life, news));
-        }
+        self.news.extend(self.under_way.drain(..));
     }
 
     // ---- processes and disks
@@ -530,7 +515,7 @@ impl Stage {
         let is_its = |wire: &mut Wire| wire.ends.iter().any(|(at, _)| *at == member);
         for wire in self.wires.extract_if(.., is_its).collect::<Vec<_>>() {
             let (other, link) = wire.ends[usize::from(wire.ends[0].0 == member)];
-            self.pass(member, other, News::Closed(link));
+            self.pass(member, other, News::Peer(PeerNews::Closed { link }));
         }
     }
 

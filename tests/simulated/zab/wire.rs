@@ -8,7 +8,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::{AckEpoch, Forwarded, Packet, PacketKind};
 use ringkeeper_wire::codec::peer_stream::cut;
 use ringkeeper_wire::codec::txn::{self, Txn};
-use ringkeeper_wire::codec::vote::{self, Notification, PeerState, Preamble};
+use ringkeeper_wire::codec::vote::{self, Notification, Preamble};
 
 const FIELD_BYTES_MAX: usize = 4 << 20;
 
@@ -81,16 +81,12 @@ impl Wire {
 impl Heard {
     fn next(&mut self, rules: TreeRules) -> Option<Packet> {
         if let Some(snapshot) = &mut self.snapshot {
-            match snapshot.push(&self.bytes).expect("members send whole snapshots") {
-                None => {
-                    self.bytes.clear();
-                    return None;
-                }
-                Some(length) => {
-                    self.bytes.drain(..length);
-                    self.snapshot = None;
-                }
-            }
+            let Some(length) = snapshot.push(&self.bytes).expect("members send whole snapshots") else {
+                self.bytes.clear();
+                return None;
+            };
+            self.bytes.drain(..length);
+            self.snapshot = None;
         }
         let (packet, length) = cut(&self.bytes, FIELD_BYTES_MAX).expect("members speak properly")?;
         self.bytes.drain(..length);
@@ -183,9 +179,4 @@ fn record(packet: &Packet) -> String {
         Txn::Error { .. } => "a refused request".to_owned(),
         other => format!("{other:?}"),
     }
-}
-
-/// Whether this is a vote, not an answer to one who asks for a leader.
-pub(crate) fn is_looking(notification: &Notification) -> bool {
-    notification.state == PeerState::Looking
 }

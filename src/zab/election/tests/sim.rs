@@ -155,10 +155,24 @@ impl World {
         self.now = end;
     }
 
+    /// Calls the mesh of a server, if that runs, and carries out the effects.
+    fn with_mesh(&mut self, id: ServerId, call: impl FnOnce(&mut Mesh, &mut Vec<MeshEffect>)) {
+        let Some((mesh, _)) = &mut self.node(id).machines else { return };
+        let mut effects = Vec::new();
+        call(mesh, &mut effects);
+        self.carry_out(id, effects, Vec::new());
+    }
+
+    fn with_election(&mut self, id: ServerId, call: impl FnOnce(&mut Election, &mut Vec<ElectionEffect>)) {
+        let Some((_, election)) = &mut self.node(id).machines else { return };
+        let mut effects = Vec::new();
+        call(election, &mut effects);
+        self.carry_out(id, Vec::new(), effects);
+    }
+
     fn tick(&mut self, id: ServerId) {
         let now = self.now;
-        let node = self.node(id);
-        let Some((mesh, election)) = &mut node.machines else { return };
+        let Some((mesh, election)) = &mut self.node(id).machines else { return };
         let (mut by_mesh, mut by_election) = (Vec::new(), Vec::new());
         mesh.on_tick(now, &mut by_mesh);
         election.on_tick(now, &mut by_election);
@@ -167,7 +181,6 @@ impl World {
 
     fn handle(&mut self, event: Event) {
         let now = self.now;
-        let mut effects = Vec::new();
         match event {
             Event::Start(id) if self.nodes[&id].machines.is_some() => {}
             Event::Start(id) => {
@@ -209,41 +222,23 @@ impl World {
                 node.accepted += 2;
                 let accepted = LinkId(node.accepted);
                 node.links.insert(accepted, (from, link, now));
-                let Some((mesh, _)) = &mut node.machines else { return };
-                mesh.on_accepted(accepted, SocketAddr::from(([127, 0, 0, 1], 1)), now, &mut effects);
                 if self.node(from).dialled.remove(&link) {
                     self.node(from).links.insert(link, (to, accepted, now));
                     self.at(at, Event::Connected { at: from, link });
                 } else {
                     self.at(at, Event::Closed { at: to, link: accepted });
                 }
-                self.carry_out(to, effects, Vec::new());
+                let address = SocketAddr::from(([127, 0, 0, 1], 1));
+                self.with_mesh(to, |mesh, out| mesh.on_accepted(accepted, address, now, out));
             }
-            Event::Connected { at, link } => {
-                let node = self.node(at);
-                if !node.links.contains_key(&link) {
-                    return;
-                }
-                let Some((mesh, _)) = &mut node.machines else { return };
-                mesh.on_connected(link, now, &mut effects);
-                self.carry_out(at, effects, Vec::new());
-            }
-            Event::Bytes { at, link, bytes } => {
-                let node = self.node(at);
-                if !node.links.contains_key(&link) {
-                    return;
-                }
-                let Some((mesh, _)) = &mut node.machines else { return };
-                mesh.on_bytes(link, &bytes, now, &mut effects);
-                self.carry_out(at, effects, Vec::new());
-            }
+            Event::Connected { at, link } | Event::Bytes { at, link, .. }
+                if !self.nodes[&at].links.contains_key(&link) => {}
+            Event::Connected { at, link } => self.with_mesh(at, |mesh, out| mesh.on_connected(link, now, out)),
+            Event::Bytes { at, link, bytes } => self.with_mesh(at, |mesh, out| mesh.on_bytes(link, &bytes, now, out)),
             Event::Closed { at, link } => {
-                let node = self.node(at);
-                node.links.remove(&link);
-                node.dialled.remove(&link);
-                let Some((mesh, _)) = &mut node.machines else { return };
-                mesh.on_closed(link, now, &mut effects);
-                self.carry_out(at, effects, Vec::new());
+                self.node(at).links.remove(&link);
+                self.node(at).dialled.remove(&link);
+                self.with_mesh(at, |mesh, out| mesh.on_closed(link, now, out));
             }
             Event::CutSomeLink => {
                 let all: Vec<(ServerId, LinkId)> =
@@ -269,12 +264,9 @@ impl World {
         let node = self.node(id);
         node.established = false;
         let (zxid, epoch) = (node.zxid, node.epoch);
-        let Some((mesh, election)) = &mut node.machines else { return };
-        let mut effects = Vec::new();
-        mesh.set_looking(true);
         let last = (zxid != Zxid::NONE).then(|| Durable::of(zxid));
-        election.look(last.as_ref(), epoch.0, now, &mut effects);
-        self.carry_out(id, Vec::new(), effects);
+        self.with_mesh(id, |mesh, _| mesh.set_looking(true));
+        self.with_election(id, |election, out| election.look(last.as_ref(), epoch.0, now, out));
     }
 
     /// Both ends learn that a link is dead, each in its time; what was on its way is lost.
@@ -295,6 +287,7 @@ impl World {
     }
 
     fn carry_out(&mut self, id: ServerId, by_mesh: Vec<MeshEffect>, by_election: Vec<ElectionEffect>) {
+        let now = self.now;
         for effect in by_mesh {
             match effect {
                 MeshEffect::Dial { link, to, .. } => {
@@ -306,39 +299,26 @@ impl World {
                 MeshEffect::Send { link, bytes } => self.send(id, link, &bytes),
                 MeshEffect::Close { link } => self.close(id, link),
                 MeshEffect::Notification { from, notification, .. } => {
-                    let now = self.now;
-                    let Some((_, election)) = &mut self.node(id).machines else { return };
-                    let mut effects = Vec::new();
-                    election.on_notification(from, notification, now, &mut effects);
-                    self.carry_out(id, Vec::new(), effects);
+                    self.with_election(id, |election, out| election.on_notification(from, notification, now, out));
                 }
                 MeshEffect::Gone { voters } => {
-                    let now = self.now;
-                    let Some((_, election)) = &mut self.node(id).machines else { return };
-                    let mut effects = Vec::new();
-                    election.on_unreachable(voters, now, &mut effects);
-                    self.carry_out(id, Vec::new(), effects);
+                    self.with_election(id, |election, out| election.on_unreachable(voters, now, out));
                 }
             }
         }
         for effect in by_election {
-            let now = self.now;
-            let node = self.node(id);
-            let Some((mesh, election)) = &mut node.machines else { return };
-            let mut effects = Vec::new();
             match effect {
-                ElectionEffect::Send { to, bytes } => mesh.send(to, bytes, now, &mut effects),
-                ElectionEffect::ConnectAll => mesh.connect_all(now, &mut effects),
+                ElectionEffect::Send { to, bytes } => self.with_mesh(id, |mesh, out| mesh.send(to, bytes, now, out)),
+                ElectionEffect::ConnectAll => self.with_mesh(id, |mesh, out| mesh.connect_all(now, out)),
                 ElectionEffect::VoterLooks { .. } | ElectionEffect::AskOracle => {}
                 ElectionEffect::Decided { leader, .. } => {
-                    mesh.set_looking(false);
-                    assert_eq!(election.vote().leader, leader);
-                    node.role_since = now;
+                    self.with_mesh(id, |mesh, _| mesh.set_looking(false));
+                    assert_eq!(self.election(id).map(|election| election.vote().leader), Some(leader));
+                    self.node(id).role_since = now;
                     self.elected.push((now, leader));
                     self.in_ms(20, Event::CheckRole(id));
                 }
             }
-            self.carry_out(id, effects, Vec::new());
         }
     }
 
@@ -534,7 +514,6 @@ fn after_any_storm_there_is_one_leader_and_one_link_a_pair() {
     for seed in 0..ringkeeper_wire::tier::cases(250) {
         let mut world = World::new(seed, if seed % 7 == 6 { grouped_view() } else { some_view(seed) }, 30_000);
         let ids: Vec<ServerId> = world.nodes.keys().copied().collect();
-        let count = ids.len() as u64;
         for id in &ids {
             let ms = world.rng.below(500);
             world.in_ms(ms, Event::Start(*id));
@@ -546,13 +525,13 @@ fn after_any_storm_there_is_one_leader_and_one_link_a_pair() {
             let ms = 500 + world.rng.below(5_000);
             match world.rng.below(4) {
                 0 => {
-                    let id = ids[world.rng.below(count) as usize];
+                    let id = *world.rng.pick(&ids);
                     world.in_ms(ms, Event::Kill(id));
                     let back = ms + world.rng.below(1_500);
                     world.in_ms(back, Event::Start(id));
                 }
                 1 => {
-                    let (a, b) = (ids[world.rng.below(count) as usize], ids[world.rng.below(count) as usize]);
+                    let (a, b) = (*world.rng.pick(&ids), *world.rng.pick(&ids));
                     if a != b {
                         world.in_ms(ms, Event::Partition(a, b));
                         world.in_ms(ms + 2_000, Event::Heal);
@@ -563,7 +542,7 @@ fn after_any_storm_there_is_one_leader_and_one_link_a_pair() {
         }
         // One stays dead, where the others are a quorum without it.
         if seed % 2 == 0 && world.view.voters().count() % 2 == 1 && seed % 3 != 0 {
-            let id = ids[world.rng.below(count) as usize];
+            let id = *world.rng.pick(&ids);
             world.in_ms(9_000, Event::Kill(id));
         }
         world.run_until(Instant(12_000_000));
@@ -572,11 +551,9 @@ fn after_any_storm_there_is_one_leader_and_one_link_a_pair() {
         while world.common_leader().is_none() {
             waited += 1;
             assert!(waited < 200, "seed {seed}: no leader at {:?}", world.now);
-            let then = world.now.plus_ms(1_000);
-            world.run_until(then);
+            world.run_until(world.now.plus_ms(1_000));
         }
-        let then = world.now.plus_ms(20_000);
-        world.run_until(then);
+        world.run_until(world.now.plus_ms(20_000));
         assert!(world.common_leader().is_some(), "seed {seed}: the leader was not one to stay");
         world.assert_mesh();
     }
