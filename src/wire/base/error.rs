@@ -1,7 +1,9 @@
 //! The error codes in replies to clients. They are answers to requests: the connection stays open.
 
+use zerocopy::TryFromBytes;
+
 /// ZooKeeper's `KeeperException.Code`, without the codes that no server sends (parity section 2).
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, TryFromBytes)]
 #[repr(i32)]
 pub enum ErrorCode {
     /// Only for the operations of a failed multi that come after the failed one.
@@ -35,34 +37,7 @@ pub enum ErrorCode {
 impl ErrorCode {
     /// The error with this number; `None` for 0 and for numbers that ZooKeeper does not have.
     pub fn from_code(code: i32) -> Option<ErrorCode> {
-        use ErrorCode::*;
-        Some(match code {
-            -2 => RuntimeInconsistency,
-            -5 => MarshallingError,
-            -6 => Unimplemented,
-            -8 => BadArguments,
-            -12 => UnknownSession,
-            -13 => NewConfigNoQuorum,
-            -14 => ReconfigInProgress,
-            -101 => NoNode,
-            -102 => NoAuth,
-            -103 => BadVersion,
-            -108 => NoChildrenForEphemerals,
-            -110 => NodeExists,
-            -111 => NotEmpty,
-            -112 => SessionExpired,
-            -114 => InvalidAcl,
-            -115 => AuthFailed,
-            -118 => SessionMoved,
-            -119 => NotReadOnly,
-            -120 => EphemeralOnLocalSession,
-            -121 => NoWatcher,
-            -123 => ReconfigDisabled,
-            -124 => SessionClosedRequireAuth,
-            -125 => QuotaExceeded,
-            -127 => ThrottledOp,
-            _ => return None,
-        })
+        ErrorCode::try_read_from_bytes(&code.to_ne_bytes()).ok()
     }
 
     /// The number on the wire.

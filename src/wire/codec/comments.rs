@@ -48,11 +48,7 @@ impl VoteText {
 
     /// Whether the text is this list, without any comment.
     pub fn is_only(&self, list: &str) -> bool {
-        let VoteText { is_withdrawn: false, is_prepared: false, stands: None, awaits, invites, list: own } = self
-        else {
-            return false;
-        };
-        awaits.is_empty() && invites.is_empty() && own == list
+        *self == VoteText::of_list(list)
     }
 }
 

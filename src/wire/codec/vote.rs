@@ -1,10 +1,10 @@
 //! The messages between members on the election port (quorum 2, 3). The connecting member first sends a preamble, and
 //! then both sides send notifications.
 
-use std::fmt::Write;
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use zerocopy::TryFromBytes;
 
 use super::comments::VoteText;
 use super::partial::{Lack, Partial};
@@ -96,12 +96,7 @@ fn take_preamble(partial: &mut Partial<'_>) -> Result<Preamble, Lack> {
 
 /// `host:port|host:port`, with IPv6 addresses in brackets.
 pub(crate) fn addresses_to_text(addresses: &[PeerAddress]) -> String {
-    let mut text = String::new();
-    for (number, address) in addresses.iter().enumerate() {
-        let separator = if number == 0 { "" } else { "|" };
-        let _ = write!(text, "{separator}{address}");
-    }
-    text
+    Vec::from_iter(addresses.iter().map(PeerAddress::to_string)).join("|")
 }
 
 /// Reads the text of [`addresses_to_text`]; `None` if a part of it is not an address.
@@ -121,21 +116,13 @@ fn address_from_text(text: &str) -> Option<PeerAddress> {
 }
 
 /// The role of a member (ZK: QuorumPeer.ServerState).
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, TryFromBytes)]
 #[repr(i32)]
 pub enum PeerState {
     Looking = 0,
     Following = 1,
     Leading = 2,
     Observing = 3,
-}
-
-impl PeerState {
-    fn from_i32(code: i32) -> Option<PeerState> {
-        [PeerState::Looking, PeerState::Following, PeerState::Leading, PeerState::Observing]
-            .into_iter()
-            .find(|state| *state as i32 == code)
-    }
 }
 
 /// A member's vote, as sent to the others (ZK: FastLeaderElection.Notification).
@@ -186,7 +173,8 @@ impl Notification {
         const WITHOUT_PEER_EPOCH: usize = 28;
         const WITHOUT_VERSION: usize = 40;
         let r = &mut Reader::new(payload);
-        let state = PeerState::from_i32(r.i32()?).ok_or(Malformed("unknown server state"))?;
+        let state =
+            PeerState::try_read_from_bytes(&r.i32()?.to_ne_bytes()).map_err(|_| Malformed("unknown server state"))?;
         let (leader, zxid, election_epoch) = (ServerId(r.i64()?), r.zxid()?, r.i64()?);
         let peer_epoch = if payload.len() == WITHOUT_PEER_EPOCH { zxid.epoch() } else { r.i64()? };
         let version = match payload.len() {

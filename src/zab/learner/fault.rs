@@ -9,8 +9,8 @@ use super::LearnerStage;
 /// What the leader, or the observer master, has done wrong.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(super) enum LeaderFault {
-    #[error("{0}")]
-    Malformed(Malformed),
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
     /// NEWLEADER in place of LEADERINFO.
     #[error("the leader is older than ZooKeeper 3.4")]
     TooOld,
@@ -39,10 +39,4 @@ pub(super) enum LeaderFault {
     /// Silence while the learner serves.
     #[error("the leader was silent for {silent_ms} ms (limit {limit_ms} ms)")]
     Silent { silent_ms: u64, limit_ms: u64 },
-}
-
-impl From<Malformed> for LeaderFault {
-    fn from(malformed: Malformed) -> LeaderFault {
-        LeaderFault::Malformed(malformed)
-    }
 }

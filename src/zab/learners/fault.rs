@@ -5,8 +5,8 @@ use ringkeeper_wire::codec::Malformed;
 /// A learner's protocol error, or a limit that it has reached. Only that learner's link is closed.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum LearnerFault {
-    #[error("{0}")]
-    Malformed(Malformed),
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
     #[error("the learner sent a packet that is not allowed at this stage")]
     UnexpectedPacket,
 
@@ -72,10 +72,4 @@ pub(crate) enum LearnerFault {
     TooManySlowSnapshots,
     #[error("the packets queued behind the learner's sync requests exceed the memory limit")]
     SyncQueueFull,
-}
-
-impl From<Malformed> for LearnerFault {
-    fn from(malformed: Malformed) -> LearnerFault {
-        LearnerFault::Malformed(malformed)
-    }
 }
