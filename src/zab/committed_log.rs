@@ -153,18 +153,11 @@ impl CommittedLog {
         if learner_zxid == self.last {
             return Plan::Diff { zxid: learner_zxid, after: learner_zxid };
         }
-        let Some(oldest) = self.oldest() else {
-            return match learner_zxid > self.last && !is_epoch_start {
-                true => self.trunc_or_snap(learner_zxid, self.last),
-                false if learner_zxid < self.last => Plan::Older,
-                false => Plan::Snap,
-            };
-        };
         // The learner is ahead of us. It must truncate its log, which needs a real transaction as its last zxid.
         if learner_zxid > self.last {
             return if is_epoch_start { Plan::Snap } else { self.trunc_or_snap(learner_zxid, self.last) };
         }
-        if learner_zxid < oldest {
+        if self.oldest().is_none_or(|oldest| learner_zxid < oldest) {
             return Plan::Older;
         }
         let at = self.records.partition_point(|(zxid, _)| *zxid < learner_zxid);

@@ -195,7 +195,7 @@ impl ObserverMaster {
         });
         // Start the snapshots that waited for this commit, and retry the observers that were ahead.
         self.learners.start_committed_snapshots(zxid, out);
-        for link in self.learners.links_in_stage(LinkStage::Promised) {
+        for link in self.learners.links_where(|it| it.stage == LinkStage::Promised) {
             self.synchronize(link, out);
         }
     }

@@ -46,16 +46,8 @@ impl Election {
 
     /// A question that also says that `leader` is silent.
     pub fn suspicion_of(&self, leader: ServerId) -> Bytes {
-        Notification {
-            state: PeerState::Looking,
-            leader,
-            zxid: Zxid::NONE,
-            election_epoch: 0,
-            peer_epoch: QUESTION_EPOCH.0,
-            version: Notification::VERSION,
-            config: Some(self.config_to_send()),
-        }
-        .encode()
+        let vote = Vote { leader, zxid: Zxid::NONE, election_epoch: 0, peer_epoch: QUESTION_EPOCH.0 };
+        vote.encode(PeerState::Looking, self.config_to_send())
     }
 
     /// Whether this notification repeats a known vote, or does not count. Only a new vote may postpone our next

@@ -358,18 +358,10 @@ impl Election {
     fn notification(&self, vote: Vote) -> Bytes {
         let is_withdrawn = self.state == PeerState::Looking && self.candidacy.has_withdrawn && vote.leader == self.me;
         let is_prepared = self.is_voting() && self.prepared.is_some();
-        Notification {
-            state: self.state,
-            leader: vote.leader,
-            zxid: vote.zxid,
-            // A newcomer must learn every voter's vote. A LOOKING server always answers a sender from an earlier round,
-            // so the newcomer claims to be in round 0.
-            election_epoch: if self.newcomer.is_some() { 0 } else { vote.election_epoch },
-            peer_epoch: vote.peer_epoch,
-            version: Notification::VERSION,
-            config: Some(VoteText { is_withdrawn, is_prepared, ..self.config_to_send() }),
-        }
-        .encode()
+        // A newcomer must learn every voter's vote. A LOOKING server always answers a sender from an earlier round, so
+        // the newcomer claims to be in round 0.
+        let vote = if self.newcomer.is_some() { Vote { election_epoch: 0, ..vote } } else { vote };
+        vote.encode(self.state, VoteText { is_withdrawn, is_prepared, ..self.config_to_send() })
     }
 
     /// Handles a notification, in Apache's order of checks (quorum 3 and 4.2). `from` is the id in the connection's

@@ -158,11 +158,8 @@ impl Election {
     /// Encodes this server's current vote, for sending without being asked. A leader uses it to pass the lines of its
     /// `invited` to the other members.
     pub fn word(&self, invited: &[Member]) -> Bytes {
-        let Vote { leader, zxid, election_epoch, peer_epoch } = self.vote();
         let invites = invited.iter().map(Member::to_text).collect();
-        let config = Some(VoteText { invites, ..VoteText::of_list(&self.config) });
-        let (state, version) = (self.state, Notification::VERSION);
-        Notification { state, leader, zxid, election_epoch, peer_epoch, version, config }.encode()
+        self.vote().encode(self.state, VoteText { invites, ..VoteText::of_list(&self.config) })
     }
 
     /// The servers that a `reconfig` waits for, as named in this notification. Empty unless the sender is our leader.

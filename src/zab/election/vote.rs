@@ -7,7 +7,9 @@
 //! that it saw. Then only leader and epoch count, and between servers from before and after 3.4.6 only the leader.
 //! ZK: Vote.equals, FastLeaderElection.totalOrderPredicate.
 
+use bytes::Bytes;
 use ringkeeper_wire::base::{Epoch, ServerId, Zxid};
+use ringkeeper_wire::codec::comments::VoteText;
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
 use crate::view::View;
@@ -37,6 +39,13 @@ impl Vote {
             election_epoch: notification.election_epoch,
             peer_epoch: notification.peer_epoch,
         }
+    }
+
+    /// The framed notification in which a server in `state` sends this vote.
+    pub(super) fn encode(self, state: PeerState, text: VoteText) -> Bytes {
+        let Vote { leader, zxid, election_epoch, peer_epoch } = self;
+        let (version, config) = (Notification::VERSION, Some(text));
+        Notification { state, leader, zxid, election_epoch, peer_epoch, version, config }.encode()
     }
 
     /// Whether this is for a better leader than `other`. Rounds do not matter; a server of weight 0 is never better.

@@ -145,7 +145,7 @@ impl Leader {
 
     /// Sends LEADERINFO to the learners that wait for it.
     fn send_pending_leader_info(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
-        for link in self.learners.links_in_stage(LinkStage::Waiting) {
+        for link in self.learners.links_where(|it| it.stage == LinkStage::Waiting) {
             // A non-voting follower waits until a quorum has promised the epoch. No leader raises its epoch for a
             // non-voter, so promising an epoch that then fails could lock the follower out.
             if self.stage <= LeaderStage::Acking
@@ -248,7 +248,7 @@ impl Leader {
             return;
         }
         self.enter(LeaderStage::Synchronizing, now);
-        for link in self.learners.links_in_stage(LinkStage::Promised) {
+        for link in self.learners.links_where(|it| it.stage == LinkStage::Promised) {
             self.synchronize(link, out);
         }
         self.on_new_leader_ack(now, out); // This server alone may be a quorum.
@@ -286,7 +286,7 @@ impl Leader {
 
     /// Sends UPTODATE to all learners that have acknowledged NEWLEADER.
     pub(super) fn send_pending_up_to_date(&mut self, out: &mut Vec<LeaderEffect>) {
-        for link in self.learners.links_in_stage(LinkStage::Acked) {
+        for link in self.learners.links_where(|it| it.stage == LinkStage::Acked) {
             // An observer that has kept its clients resends their unanswered requests after UPTODATE. It sees only
             // commits, so it would repeat a write that is still a proposal. Wait until those proposals are committed.
             let awaited_zxid = self

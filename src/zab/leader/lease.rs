@@ -131,9 +131,8 @@ impl Leader {
     /// Whether every voter, as leader, would support ClickHouse Keeper's writes. An absent voter counts as last seen.
     pub fn review_keeper_writes(&mut self) -> bool {
         self.review_peers();
-        let views = [Some(&self.views.active), self.views.next.as_ref()].into_iter().flatten();
-        let mut voters = views.flat_map(|view| view.members.keys().filter(|id| view.is_voter(**id)));
-        voters.all(|id| *id == self.me || self.peers.ability(*id, self.learners.shown_by(*id)) == Ability::Full)
+        let mut voters = self.views.iter().flat_map(|view| view.voters());
+        voters.all(|id| id == self.me || self.peers.ability(id, self.learners.shown_by(id)) == Ability::Full)
     }
 
     pub fn take_candidate(&mut self) -> Option<ServerId> {

@@ -347,9 +347,7 @@ impl Leader {
 
     /// Whether each of these servers is a synchronized learner.
     pub fn are_all_synced(&self, servers: &BTreeSet<ServerId>) -> bool {
-        let is_live =
-            |server| self.learners.iter().any(|(_, link)| link.server == server && link.stage == LinkStage::Live);
-        servers.iter().all(|server| is_live(*server))
+        servers.iter().all(|server| self.learners.has_live(*server))
     }
 
     /// Whether every proposal is committed and every sync answered. With `by_all`, every voting follower must also have

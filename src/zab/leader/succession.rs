@@ -87,9 +87,8 @@ impl Leader {
 
     /// Updates `last_out_of_sync_at` of each learner that is out of sync now.
     pub(super) fn note_lagging_learners(&mut self) {
-        let lagging = self.learners.iter().filter(|(_, link)| !self.learners.is_in_sync(link)).map(|(id, _)| id);
         let now = self.learners.now();
-        for id in Vec::from_iter(lagging) {
+        for id in self.learners.links_where(|link| !self.learners.is_in_sync(link)) {
             self.learners.get_mut(id).into_iter().for_each(|link| link.last_out_of_sync_at = now);
         }
     }

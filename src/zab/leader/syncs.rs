@@ -71,10 +71,8 @@ impl Leader {
         if !self.has_syncs() {
             return;
         }
-        let askers: Vec<LinkId> =
-            self.learners.iter().filter(|(_, link)| !link.syncs.is_empty()).map(|(link, _)| link).collect();
         let mut last_round = None;
-        for asker in askers {
+        for asker in self.learners.links_where(|link| !link.syncs.is_empty()) {
             let Some(learner) = self.learners.get_mut(asker) else { continue };
             let mut queue = std::mem::take(&mut learner.syncs);
             let voter = learner.role.votes().then_some(learner.server);

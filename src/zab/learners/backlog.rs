@@ -179,7 +179,7 @@ impl Learners {
                     && (observer_bytes_max + 1..=queue_bytes_max).contains(&queued_bytes(learner))
                     && mark("observers get the memory that followers leave")
         };
-        for link in Vec::from_iter(self.iter().filter(|(_, learner)| overflows(learner)).map(|(link, _)| link)) {
+        for link in self.links_where(overflows) {
             self.drop_for_fault(link, LearnerFault::BacklogFull, out);
         }
         let keeps_old_tree = |learner: &LearnerLink| {
@@ -265,12 +265,7 @@ impl Learners {
             SyncSource::Snapshot { awaited_commit, .. } => awaited_commit.is_some_and(|through| through <= committed),
             SyncSource::JournalRange { .. } => false,
         };
-        let ready: Vec<LinkId> = self
-            .iter()
-            .filter(|(_, learner)| learner.backlog.as_ref().is_some_and(is_due))
-            .map(|(link, _)| link)
-            .collect();
-        for link in ready {
+        for link in self.links_where(|learner| learner.backlog.as_ref().is_some_and(is_due)) {
             self.send_next_chunks(link, out);
         }
     }

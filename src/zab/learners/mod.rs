@@ -225,8 +225,8 @@ impl Learners {
         self.links.iter_mut().map(|(link, learner)| (*link, learner))
     }
 
-    pub(super) fn links_in_stage(&self, stage: LinkStage) -> Vec<LinkId> {
-        self.iter().filter(|(_, learner)| learner.stage == stage).map(|(link, _)| link).collect()
+    pub(super) fn links_where(&self, is_selected: impl Fn(&LearnerLink) -> bool) -> Vec<LinkId> {
+        self.iter().filter(|(_, learner)| is_selected(learner)).map(|(link, _)| link).collect()
     }
 
     /// Forgets a link. Records that its learner may still be serving clients, or may come back to finish catching up.
@@ -514,14 +514,10 @@ impl Learners {
             LinkStage::Live => now.millis_since(learner.last_seen) > timing.sync_ms,
             _ => now.millis_since(learner.last_seen) > timing.init_ms + timing.sync_ms,
         };
-        let silent: Vec<LinkId> = self.iter().filter(|(_, learner)| is_silent(learner)).map(|(link, _)| link).collect();
-        for link in silent {
+        for link in self.links_where(is_silent) {
             self.drop_for_fault(link, LearnerFault::Silent, out);
         }
-        let bytes_max = self.limits.backlog_bytes_max;
-        let overflowing: Vec<LinkId> =
-            self.iter().filter(|(_, learner)| learner.syncs.memory_bytes() > bytes_max).map(|(link, _)| link).collect();
-        for link in overflowing {
+        for link in self.links_where(|learner| learner.syncs.memory_bytes() > self.limits.backlog_bytes_max) {
             self.drop_for_fault(link, LearnerFault::SyncQueueFull, out);
         }
     }
