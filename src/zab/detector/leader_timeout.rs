@@ -10,9 +10,10 @@
 
 use std::collections::VecDeque;
 
-use ringkeeper_wire::base::{Instant, limits};
+use ringkeeper_wire::base::Instant;
 
 use super::timers::{LATE_PINGS_TIMEOUT_MS, OWN_PAUSE_MS};
+use crate::sessions::Ability;
 
 /// The limit is the larger of these multiples of the median gap between pings and of the worst recent gap.
 const MEDIAN_GAP_FACTOR: u64 = 7;
@@ -25,20 +26,10 @@ const DECAY_DIVISOR: u64 = 512;
 const GAPS_MAX: usize = 9;
 const GAPS_MIN: usize = 2; // Of two, the longer counts: after a stall the first pings may come at once.
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum LeaderKind {
-    /// Grants leases, or has not shown otherwise yet.
-    Ringkeeper,
-    /// Has shown that it does not support leases, like Apache ZooKeeper.
-    PlainZab,
-}
-
 #[derive(Debug)]
 pub(crate) struct LeaderTimeout {
-    /// The lowest limit. The caller sets it from `ringkeeper.leaderTimeoutMs` and recent false alarms.
-    pub timeout_min_ms: u64,
     /// `syncLimit`: the highest limit.
-    sync_ms: u64,
+    pub sync_ms: u64,
     /// The latest gaps between pings, at most `GAPS_MAX`. Their median ignores both a stall and the burst of late pings
     /// after it.
     gaps_us: VecDeque<u64>,
@@ -55,7 +46,6 @@ pub(crate) struct LeaderTimeout {
 impl LeaderTimeout {
     pub(crate) fn new(sync_ms: u64, now: Instant) -> LeaderTimeout {
         LeaderTimeout {
-            timeout_min_ms: limits::LEADER_TIMEOUT_MS,
             sync_ms,
             gaps_us: VecDeque::new(),
             worst_gap_us: 0,
@@ -100,19 +90,16 @@ impl LeaderTimeout {
     }
 
     /// The silence at the last check. Zero if it is no longer than an ordinary gap between pings.
-    pub(crate) fn unusual_silence_ms(&self, leader: LeaderKind) -> u64 {
-        if self.silent_ms > self.limit_with_minimum(LATE_PINGS_TIMEOUT_MS, leader) { self.silent_ms } else { 0 }
+    pub(crate) fn unusual_silence_ms(&self, leader: Ability) -> u64 {
+        if self.silent_ms > self.limit_ms(LATE_PINGS_TIMEOUT_MS, leader) { self.silent_ms } else { 0 }
     }
 
     /// How long the leader may be silent. Late pings raise the limit to at most 1 s (`LATE_PINGS_TIMEOUT_MS`). That
     /// value also applies until enough pings have been measured.
-    pub(crate) fn limit_ms(&self, leader: LeaderKind) -> u64 {
-        self.limit_with_minimum(self.timeout_min_ms, leader)
-    }
-
-    /// As [`LeaderTimeout::limit_ms`], with another lowest limit.
-    pub(crate) fn limit_with_minimum(&self, timeout_min_ms: u64, leader: LeaderKind) -> u64 {
-        if let LeaderKind::PlainZab = leader {
+    ///
+    /// `timeout_min_ms` is the lowest limit: `ringkeeper.leaderTimeoutMs`, or more after a false alarm.
+    pub(crate) fn limit_ms(&self, timeout_min_ms: u64, leader: Ability) -> u64 {
+        if leader == Ability::PlainZab {
             return self.sync_ms;
         }
         if self.gaps_us.len() < GAPS_MIN {
@@ -148,9 +135,9 @@ mod tests {
 
     #[test]
     fn a_ringkeeper_leader_times_out_soon_and_a_plain_zab_one_only_at_sync_limit() {
-        assert_eq!(after_pings(50).limit_ms(LeaderKind::Ringkeeper), 350);
-        assert_eq!([50, 1_000].map(|every_ms| after_pings(every_ms).limit_ms(LeaderKind::PlainZab)), [10_000; 2]);
-        assert_eq!(LeaderTimeout::new(10_000, at(0)).limit_ms(LeaderKind::Ringkeeper), 1_000);
+        assert_eq!(after_pings(50).limit_ms(350, Ability::Full), 350);
+        assert_eq!([50, 1_000].map(|every_ms| after_pings(every_ms).limit_ms(350, Ability::PlainZab)), [10_000; 2]);
+        assert_eq!(LeaderTimeout::new(10_000, at(0)).limit_ms(350, Ability::Full), 1_000);
     }
 
     #[test]
@@ -159,13 +146,13 @@ mod tests {
         for late in [200, 201, 202] {
             timeout.on_ping(at(20 * 50 + late));
         }
-        assert!((590..=600).contains(&timeout.limit_ms(LeaderKind::Ringkeeper)));
+        assert!((590..=600).contains(&timeout.limit_ms(350, Ability::Full)));
         for n in 1..=600 {
             timeout.on_ping(at(20 * 50 + 202 + n * 50));
         }
-        assert_eq!(timeout.limit_ms(LeaderKind::Ringkeeper), 350);
+        assert_eq!(timeout.limit_ms(350, Ability::Full), 350);
         timeout.on_ping(at(200_000));
-        assert_eq!(timeout.limit_ms(LeaderKind::Ringkeeper), 1_000);
+        assert_eq!(timeout.limit_ms(350, Ability::Full), 1_000);
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub mod timers;
 mod verdict;
 
 pub use false_alarms::FalseAlarms;
-pub(crate) use leader_timeout::{LeaderKind, LeaderTimeout};
+pub(crate) use leader_timeout::LeaderTimeout;
 pub(crate) use peer_record::PeerRecord;
 pub use probes::{Probe, Probes};
 pub(crate) use round_trip::RoundTrip;

@@ -26,7 +26,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid};
+use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid, limits};
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::identity::{HOLDS_CLIENTS, IdentityTrailer};
 use ringkeeper_wire::codec::lease::{AnswerTerms, DURABLE, RequestTerms, SECRET_NOTICE, TREE_COMPARED};
@@ -40,7 +40,7 @@ use ringkeeper_wire::codec::touches::{TOUCHES, Touches};
 use ringkeeper_wire::codec::writers;
 
 use self::fault::LeaderFault;
-use crate::detector::{LeaderKind, LeaderTimeout};
+use crate::detector::LeaderTimeout;
 use crate::sessions::Ability;
 
 /// What the learner asks of its caller.
@@ -201,7 +201,6 @@ pub struct Learner {
     init_ms: u64,
     /// Measures the leader's silence, and sets its limit after UPTODATE.
     timeout: LeaderTimeout,
-    stage_since: Instant,
     /// Received bytes that are not processed yet. They wait here while the log is being truncated.
     input: PacketStream,
     /// The zxid of the last transaction received. The next one must follow without a gap. TRUNC and SNAP reset it.
@@ -216,8 +215,6 @@ pub struct Learner {
     leader_durable_zxid: Zxid,
     /// The delay that the leader has sent with that zxid.
     reply_delay_us: u64,
-    /// The longest field that a packet from the leader may have.
-    field_bytes_max: usize,
     /// The leader's last answer to a lease request:
     ///
     /// - `None`: no answer has come yet.
@@ -241,14 +238,12 @@ pub struct Learner {
 
 impl Learner {
     /// Creates a learner whose connection is being opened. `init_ms` and `sync_ms` are `initLimit` and `syncLimit`.
-    #[allow(clippy::too_many_arguments, reason = "what a server knows when it has found its leader")]
     pub fn new(
         me: ServerId,
         leader: ServerId,
         observes: bool,
         disk_state: Summary,
         (init_ms, sync_ms): (u64, u64),
-        field_bytes_max: usize,
         now: Instant,
     ) -> Learner {
         Learner {
@@ -260,7 +255,6 @@ impl Learner {
             epoch: Epoch(-1),
             init_ms,
             timeout: LeaderTimeout::new(sync_ms, now),
-            stage_since: now,
             input: PacketStream::default(),
             last_received_zxid: disk_state.last,
             unacked: VecDeque::new(),
@@ -274,7 +268,6 @@ impl Learner {
             trailer: IdentityTrailer::default(),
             holds_clients: false,
             lease_answers: VecDeque::new(),
-            field_bytes_max,
         }
     }
 
@@ -305,11 +298,6 @@ impl Learner {
         self.stage == LearnerStage::Ready
     }
 
-    fn enter(&mut self, stage: LearnerStage, now: Instant) {
-        self.stage = stage;
-        self.stage_since = now;
-    }
-
     fn send(&self, packet: &Packet, out: &mut Vec<LearnerEffect>) {
         out.push(LearnerEffect::Send { bytes: packet.to_bytes() });
     }
@@ -324,7 +312,7 @@ impl Learner {
 
     /// The link is connected: sends FOLLOWERINFO or OBSERVERINFO with our id and `acceptedEpoch`.
     pub fn on_connected(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
-        self.enter(LearnerStage::Registering, now);
+        self.stage = LearnerStage::Registering;
         self.timeout.on_received(now);
         let info = LearnerInfo {
             server: self.me,
@@ -353,7 +341,7 @@ impl Learner {
 
     fn read_packets(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
         while !matches!(self.stage, LearnerStage::Truncating | LearnerStage::Streaming | LearnerStage::Over) {
-            match self.input.next(self.field_bytes_max) {
+            match self.input.next(limits::RECORD_BYTES_MAX) {
                 Ok(Some(packet)) => {
                     if let Err(fault) = self.on_packet(packet, now, out) {
                         self.leave(fault, out);
@@ -371,37 +359,37 @@ impl Learner {
     #[inline(always)]
     fn on_packet(&mut self, packet: Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), LeaderFault> {
         match (self.stage, packet.kind) {
-            (LearnerStage::Registering, PacketKind::LeaderInfo) => self.on_leader_info(&packet, now, out),
+            (LearnerStage::Registering, PacketKind::LeaderInfo) => self.on_leader_info(&packet, out),
             (LearnerStage::Registering, PacketKind::NewLeader) => Err(LeaderFault::TooOld),
             (LearnerStage::Registering, other) => Err(LeaderFault::NoLeaderInfo(other)),
             (LearnerStage::Summarized, PacketKind::Diff) => {
                 if self.disk_state.last.0 < 0 {
                     return Err(LeaderFault::DiffWithoutData);
                 }
-                self.enter(LearnerStage::Syncing, now);
+                self.stage = LearnerStage::Syncing;
                 out.push(LearnerEffect::Diff { text: packet.data.unwrap_or_default() });
                 Ok(())
             }
             (LearnerStage::Summarized, PacketKind::Trunc) => {
-                self.enter(LearnerStage::Truncating, now);
+                self.stage = LearnerStage::Truncating;
                 self.reset_log_end(packet.zxid);
                 out.push(LearnerEffect::Truncate { to: packet.zxid, text: packet.data.unwrap_or_default() });
                 Ok(())
             }
             (LearnerStage::Summarized, PacketKind::Snap) => {
-                self.enter(LearnerStage::Streaming, now);
+                self.stage = LearnerStage::Streaming;
                 self.reset_log_end(packet.zxid);
                 out.push(LearnerEffect::Snapshot { zxid: packet.zxid });
                 Ok(())
             }
             (LearnerStage::Summarized, other) => Err(LeaderFault::NoSyncMode(other)),
             (LearnerStage::Syncing, PacketKind::NewLeader) => {
-                self.enter(LearnerStage::Settling, now);
+                self.stage = LearnerStage::Settling;
                 out.push(LearnerEffect::Settle { config: packet.data.unwrap_or_default() });
                 Ok(())
             }
             (LearnerStage::Ready, PacketKind::UpToDate) => {
-                self.enter(LearnerStage::Live, now);
+                self.stage = LearnerStage::Live;
                 self.timeout.begin(now);
                 // `MARK` tells the leader that this learner runs ringkeeper, and so can take part in a handover.
                 self.send(&Packet::with(PacketKind::Ack, self.epoch.begin(), succession::MARK.into()), out);
@@ -469,7 +457,7 @@ impl Learner {
             }
             // A ping with a later epoch announces that epoch. An Apache leader never sends one.
             (LearnerStage::Ready | LearnerStage::Live, PacketKind::Ping) if Epoch::of(packet.zxid) > self.epoch => {
-                self.enter(LearnerStage::Over, now);
+                self.stage = LearnerStage::Over;
                 let successor = data.first_chunk().map(|id| ServerId(i64::from_be_bytes(*id)));
                 out.push(LearnerEffect::Announced { epoch: packet.zxid.epoch(), successor });
                 Ok(())
@@ -515,12 +503,7 @@ impl Learner {
 
     /// Handles LEADERINFO: checks the leader's epoch, and promises it if it is new.
     #[inline(never)]
-    fn on_leader_info(
-        &mut self,
-        packet: &Packet,
-        now: Instant,
-        out: &mut Vec<LearnerEffect>,
-    ) -> Result<(), LeaderFault> {
+    fn on_leader_info(&mut self, packet: &Packet, out: &mut Vec<LearnerEffect>) -> Result<(), LeaderFault> {
         let data = packet.data.as_deref().unwrap_or_default();
         let version = LeaderInfo::decode(data)?.protocol_version;
         if version != PROTOCOL_VERSION {
@@ -541,9 +524,9 @@ impl Learner {
             if self.disk_state.cannot_cut {
                 self.disk_state.last = Zxid::NONE;
             }
-            self.send_ack_epoch(AckEpoch::PROMISED_BEFORE, now, out);
+            self.send_ack_epoch(AckEpoch::PROMISED_BEFORE, out);
         } else {
-            self.enter(LearnerStage::Promising, now);
+            self.stage = LearnerStage::Promising;
             out.push(LearnerEffect::Promise { epoch: self.epoch.0 });
         }
         Ok(())
@@ -552,20 +535,20 @@ impl Learner {
     /// The promise is durable.
     pub fn on_promised(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
         if self.stage == LearnerStage::Promising {
-            self.send_ack_epoch(self.disk_state.current as i32, now, out);
+            self.send_ack_epoch(self.disk_state.current as i32, out);
             self.read_packets(now, out);
         }
     }
 
-    fn send_ack_epoch(&mut self, current_epoch: i32, now: Instant, out: &mut Vec<LearnerEffect>) {
-        self.enter(LearnerStage::Summarized, now);
+    fn send_ack_epoch(&mut self, current_epoch: i32, out: &mut Vec<LearnerEffect>) {
+        self.stage = LearnerStage::Summarized;
         self.send(&Packet::with(PacketKind::AckEpoch, self.disk_state.last, AckEpoch { current_epoch }.encode()), out);
     }
 
     /// Everything above the TRUNC point is gone, here and on disk.
     pub fn on_truncated(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
         if self.stage == LearnerStage::Truncating {
-            self.enter(LearnerStage::Syncing, now);
+            self.stage = LearnerStage::Syncing;
             self.read_packets(now, out);
         }
     }
@@ -573,7 +556,7 @@ impl Learner {
     /// The snapshot is complete; `rest` came behind it.
     pub fn on_streamed(&mut self, rest: &[u8], now: Instant, out: &mut Vec<LearnerEffect>) {
         if self.stage == LearnerStage::Streaming {
-            self.enter(LearnerStage::Syncing, now);
+            self.stage = LearnerStage::Syncing;
             self.input.push(rest);
             self.read_packets(now, out);
         }
@@ -607,10 +590,10 @@ impl Learner {
     }
 
     /// Everything received before NEWLEADER is on disk.
-    pub fn on_settled(&mut self, durable: &Durable, now: Instant, out: &mut Vec<LearnerEffect>) {
+    pub fn on_settled(&mut self, durable: &Durable, out: &mut Vec<LearnerEffect>) {
         self.durable_zxid = self.durable_zxid.max(durable.through());
         if self.stage == LearnerStage::Settling {
-            self.enter(LearnerStage::Adopting, now);
+            self.stage = LearnerStage::Adopting;
             out.push(LearnerEffect::Adopt { epoch: self.epoch.0 });
         }
     }
@@ -618,7 +601,7 @@ impl Learner {
     /// `currentEpoch` is on disk: NEWLEADER is acknowledged.
     pub fn on_adopted(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
         if self.stage == LearnerStage::Adopting {
-            self.enter(LearnerStage::Ready, now);
+            self.stage = LearnerStage::Ready;
             self.send(&Packet::bare(PacketKind::Ack, self.epoch.begin()), out);
             self.acknowledge(out);
             self.read_packets(now, out);
@@ -745,11 +728,6 @@ impl Learner {
         }
     }
 
-    /// Sets the minimum time for which a ringkeeper leader may be silent.
-    pub fn set_timeout(&mut self, timeout_min_ms: u64) {
-        self.timeout.timeout_min_ms = timeout_min_ms;
-    }
-
     /// The terms of the last lease that was granted.
     pub fn terms(&self) -> Option<AnswerTerms> {
         self.last_lease_terms.flatten()
@@ -768,25 +746,22 @@ impl Learner {
 
     /// For diagnostics: the leader's silence at the last tick, or zero while its pings are not clearly late.
     pub fn unusual_silence_ms(&self) -> u64 {
-        self.timeout.unusual_silence_ms(self.leader_kind())
+        self.timeout.unusual_silence_ms(self.leader_ability())
     }
 
-    fn leader_kind(&self) -> LeaderKind {
-        if self.leader_ability() == Ability::PlainZab { LeaderKind::PlainZab } else { LeaderKind::Ringkeeper }
-    }
-
-    /// Whether this learner would leave its leader now, had its timeout been set to `timeout_min_ms`.
+    /// Whether the leader has been silent for longer than its adaptive limit, which is at least `timeout_min_ms`.
     pub fn is_overdue(&mut self, timeout_min_ms: u64, now: Instant) -> bool {
-        self.timeout.silent_ms(now) > self.timeout.limit_with_minimum(timeout_min_ms, self.leader_kind())
+        self.timeout.silent_ms(now) > self.timeout.limit_ms(timeout_min_ms, self.leader_ability())
     }
 
-    /// Leaves a leader that has been silent for too long.
+    /// Leaves a leader that has been silent for `initLimit`, or for `syncLimit` after UPTODATE. The caller handles
+    /// shorter silences, with [`Learner::is_overdue`].
     pub fn on_tick(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
         let silent_ms = self.timeout.silent_ms(now);
         if self.stage == LearnerStage::Over {
             // The link has already ended.
         } else if self.stage == LearnerStage::Live {
-            let limit_ms = self.timeout.limit_ms(self.leader_kind());
+            let limit_ms = self.timeout.sync_ms;
             if silent_ms > limit_ms {
                 self.leave(LeaderFault::Silent { silent_ms, limit_ms }, out);
             }

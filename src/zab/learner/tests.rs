@@ -35,7 +35,7 @@ fn the_grid_is_as_printed() {
 /// Builds a learner in this stage.
 fn reach(stage: &str) -> Learner {
     let summary = Summary { accepted: 0, current: 0, last: Zxid::ZERO, cannot_cut: false, config_version: 0 };
-    let mut learner = Learner::new(ServerId(1), ServerId(2), false, summary, (1000, 500), 1 << 20, NOW);
+    let mut learner = Learner::new(ServerId(1), ServerId(2), false, summary, (1000, 500), NOW);
     let path: &[&str] = match stage {
         "Dialling" => &[],
         "Registering" => &["connected"],
@@ -87,7 +87,7 @@ fn handle(learner: &mut Learner, event: &str) -> bool {
         (None, "connected") => learner.on_connected(NOW, &mut out),
         (None, "promised") => learner.on_promised(NOW, &mut out),
         (None, "truncated") => learner.on_truncated(NOW, &mut out),
-        (None, "settled") => learner.on_settled(&Durable::of(Zxid::ZERO), NOW, &mut out),
+        (None, "settled") => learner.on_settled(&Durable::of(Zxid::ZERO), &mut out),
         (None, "adopted") => learner.on_adopted(NOW, &mut out),
         (None, other) => panic!("no such event: {other}"),
     }

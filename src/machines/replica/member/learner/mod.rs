@@ -24,7 +24,7 @@ mod truncation;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::writers::Source;
-use ringkeeper_wire::base::{Epoch, ServerId, Zxid, limits};
+use ringkeeper_wire::base::{Epoch, ServerId, Zxid};
 use ringkeeper_wire::codec::comments::SyncText;
 use ringkeeper_wire::codec::identity::IdentityTrailer;
 use ringkeeper_wire::codec::peer::Revalidated;
@@ -103,12 +103,9 @@ impl Member {
         let Route { server, attempts, is_new_master } =
             self.ensemble.connector.route(leader, self.ensemble.voting.election(), settings, now);
         let timeouts = (settings.init_ms(), settings.sync_ms());
-        let mut learner =
-            Learner::new(settings.me, server, settings.observer, summary, timeouts, limits::RECORD_BYTES_MAX, now);
+        let mut learner = Learner::new(settings.me, server, settings.observer, summary, timeouts, now);
         // The learner sends this trailer to the leader when it registers.
         learner.trailer = IdentityTrailer { identity: self.ensemble.identity(), disputed };
-        // The Zab learner only enforces `syncLimit`. `liveness.rs` handles shorter silences.
-        learner.set_timeout(settings.sync_ms());
         learner.holds_clients = self.clients.grace_period.is_some();
         let mut connection = LeaderConnection::new(attempts, choice);
         connection.connect_when_due(&mut self.links, self.ensemble.voting.link_ids(), cx);

@@ -149,7 +149,7 @@ impl Member {
         following.sync.on_replacement_durable();
         let durable = cx.core.durable().expect("a batch of it has just landed");
         // Let the Zab learner go on to acknowledge NEWLEADER.
-        cx.steps.learner(|out| following.learner.on_settled(&durable, cx.now.mono, out));
+        cx.steps.learner(|out| following.learner.on_settled(&durable, out));
     }
 }
 

@@ -112,7 +112,7 @@ impl Synchronization {
             Some(durable)
                 if core.storage().has_durable_batch && durable.through() >= self.last_zxid_before_newleader =>
             {
-                steps.learner(|out| learner.on_settled(&durable, now.mono, out));
+                steps.learner(|out| learner.on_settled(&durable, out));
             }
             // The state is only in memory. It is written as a snapshot, and then `Member::on_replacement_durable`
             // acknowledges. The old journal must be idle first, or its last write would land in the new one.
