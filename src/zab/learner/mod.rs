@@ -359,34 +359,30 @@ impl Learner {
     #[inline(always)]
     fn on_packet(&mut self, packet: Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), LeaderFault> {
         match (self.stage, packet.kind) {
-            (LearnerStage::Registering, PacketKind::LeaderInfo) => self.on_leader_info(&packet, out),
-            (LearnerStage::Registering, PacketKind::NewLeader) => Err(LeaderFault::TooOld),
-            (LearnerStage::Registering, other) => Err(LeaderFault::NoLeaderInfo(other)),
+            (LearnerStage::Registering, PacketKind::LeaderInfo) => return self.on_leader_info(&packet, out),
+            (LearnerStage::Registering, PacketKind::NewLeader) => return Err(LeaderFault::TooOld),
+            (LearnerStage::Registering, other) => return Err(LeaderFault::NoLeaderInfo(other)),
             (LearnerStage::Summarized, PacketKind::Diff) => {
                 if self.disk_state.last.0 < 0 {
                     return Err(LeaderFault::DiffWithoutData);
                 }
                 self.stage = LearnerStage::Syncing;
                 out.push(LearnerEffect::Diff { text: packet.data.unwrap_or_default() });
-                Ok(())
             }
             (LearnerStage::Summarized, PacketKind::Trunc) => {
                 self.stage = LearnerStage::Truncating;
                 self.reset_log_end(packet.zxid);
                 out.push(LearnerEffect::Truncate { to: packet.zxid, text: packet.data.unwrap_or_default() });
-                Ok(())
             }
             (LearnerStage::Summarized, PacketKind::Snap) => {
                 self.stage = LearnerStage::Streaming;
                 self.reset_log_end(packet.zxid);
                 out.push(LearnerEffect::Snapshot { zxid: packet.zxid });
-                Ok(())
             }
-            (LearnerStage::Summarized, other) => Err(LeaderFault::NoSyncMode(other)),
+            (LearnerStage::Summarized, other) => return Err(LeaderFault::NoSyncMode(other)),
             (LearnerStage::Syncing, PacketKind::NewLeader) => {
                 self.stage = LearnerStage::Settling;
                 out.push(LearnerEffect::Settle { config: packet.data.unwrap_or_default() });
-                Ok(())
             }
             (LearnerStage::Ready, PacketKind::UpToDate) => {
                 self.stage = LearnerStage::Live;
@@ -394,18 +390,19 @@ impl Learner {
                 // `MARK` tells the leader that this learner runs ringkeeper, and so can take part in a handover.
                 self.send(&Packet::with(PacketKind::Ack, self.epoch.begin(), succession::MARK.into()), out);
                 out.push(LearnerEffect::Live { epoch: self.epoch.0 });
-                Ok(())
             }
-            (_, PacketKind::Proposal | PacketKind::Inform) => self.on_record(packet, out),
+            (_, PacketKind::Proposal | PacketKind::Inform) => return self.on_record(packet, out),
             (_, PacketKind::Commit) => {
                 out.push(LearnerEffect::Commit { zxid: packet.zxid });
                 // A fast path for the COMMITs that directly follow.
                 self.input.take_run(PacketKind::Commit, |zxid| out.push(LearnerEffect::Commit { zxid }));
-                Ok(())
             }
-            (_, PacketKind::CommitAndActivate | PacketKind::InformAndActivate) => self.on_activate(&packet, now, out),
-            _ => self.on_control_packet(&packet, now, out),
+            (_, PacketKind::CommitAndActivate | PacketKind::InformAndActivate) => {
+                return self.on_activate(&packet, now, out);
+            }
+            _ => return self.on_control_packet(&packet, now, out),
         }
+        Ok(())
     }
 
     /// COMMITANDACTIVATE or INFORMANDACTIVATE: the commit of a reconfiguration.
@@ -430,48 +427,35 @@ impl Learner {
     ) -> Result<(), LeaderFault> {
         let data = packet.data.as_deref().unwrap_or_default();
         match (self.stage, packet.kind) {
-            (LearnerStage::Live, succession::PREPARE) => {
-                out.push(LearnerEffect::Prepare);
-                Ok(())
-            }
+            (LearnerStage::Live, succession::PREPARE) => out.push(LearnerEffect::Prepare),
             (LearnerStage::Live, succession::LOCATIONS) => {
                 out.push(LearnerEffect::SessionLocations(SessionLocation::decode_all(data)?));
-                Ok(())
             }
             (_, SECRET_NOTICE) if self.stage >= LearnerStage::Settling => {
                 out.push(LearnerEffect::Notice(Bytes::copy_from_slice(data)));
-                Ok(())
             }
             (LearnerStage::Live, DURABLE) => {
                 (self.leader_durable_zxid, self.reply_delay_us) = (packet.zxid, Reader::new(data).i64()? as u64);
-                Ok(())
             }
             (LearnerStage::Live, TOUCHES) => {
                 let relay = Touches::decode(data)?;
                 self.relayed_touches.iter_mut().for_each(|relayed_touches| relayed_touches.push(relay.clone()));
-                Ok(())
             }
             (LearnerStage::Live, writers::NOTES) => {
                 self.writer_notes.iter_mut().for_each(|records| records.extend_from_slice(data));
-                Ok(())
             }
             // A ping with a later epoch announces that epoch. An Apache leader never sends one.
             (LearnerStage::Ready | LearnerStage::Live, PacketKind::Ping) if Epoch::of(packet.zxid) > self.epoch => {
                 self.stage = LearnerStage::Over;
                 let successor = data.first_chunk().map(|id| ServerId(i64::from_be_bytes(*id)));
                 out.push(LearnerEffect::Announced { epoch: packet.zxid.epoch(), successor });
-                Ok(())
             }
             (LearnerStage::Live, PacketKind::Ping) => {
                 self.timeout.on_ping(now);
                 out.push(LearnerEffect::Ping { zxid: packet.zxid });
-                Ok(())
             }
             // ZK: a learner that synchronizes ignores pings; one that acknowledged NEWLEADER answers them.
-            (LearnerStage::Ready, PacketKind::Ping) => {
-                out.push(LearnerEffect::Ping { zxid: packet.zxid });
-                Ok(())
-            }
+            (LearnerStage::Ready, PacketKind::Ping) => out.push(LearnerEffect::Ping { zxid: packet.zxid }),
             (LearnerStage::Live, PacketKind::Revalidate) => {
                 let Revalidated { session, valid } = Revalidated::decode(data)?;
                 if session == SessionId::NONE {
@@ -484,14 +468,11 @@ impl Learner {
                     self.own_move_zxids.push(packet.zxid);
                 }
                 out.push(LearnerEffect::Revalidated { session, valid });
-                Ok(())
             }
-            (LearnerStage::Live, PacketKind::Sync) => {
-                out.push(LearnerEffect::Synced { after: packet.zxid });
-                Ok(())
-            }
-            _ => Ok(()), // Apache ignores unexpected packets too.
+            (LearnerStage::Live, PacketKind::Sync) => out.push(LearnerEffect::Synced { after: packet.zxid }),
+            _ => {} // Apache ignores unexpected packets too.
         }
+        Ok(())
     }
 
     /// Makes `to` the end of the log, after TRUNC or SNAP.

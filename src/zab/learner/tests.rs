@@ -62,34 +62,26 @@ fn name(learner: &Learner) -> String {
 /// Applies the event, and returns whether it produced any effect.
 fn handle(learner: &mut Learner, event: &str) -> bool {
     let mut out = Vec::new();
-    let kind = match event {
-        "LEADERINFO" => Some(PacketKind::LeaderInfo),
-        "DIFF" => Some(PacketKind::Diff),
-        "TRUNC" => Some(PacketKind::Trunc),
-        "SNAP" => Some(PacketKind::Snap),
-        "PROPOSAL" => Some(PacketKind::Proposal),
-        "COMMIT" => Some(PacketKind::Commit),
-        "NEWLEADER" => Some(PacketKind::NewLeader),
-        "UPTODATE" => Some(PacketKind::UpToDate),
-        "PING" => Some(PacketKind::Ping),
-        _ => None,
-    };
-    match (kind, event) {
-        (Some(PacketKind::LeaderInfo), _) => {
-            let info = LeaderInfo { protocol_version: PROTOCOL_VERSION }.encode();
-            learner.on_bytes(&Packet::with(PacketKind::LeaderInfo, EPOCH, info).to_bytes(), NOW, &mut out);
+    let mut receive = |packet: Packet| learner.on_bytes(&packet.to_bytes(), NOW, &mut out);
+    match event {
+        "LEADERINFO" => {
+            let info = LeaderInfo { protocol_version: PROTOCOL_VERSION };
+            receive(Packet::with(PacketKind::LeaderInfo, EPOCH, info.encode()));
         }
-        (Some(PacketKind::Proposal), _) => {
-            let record = bytes::Bytes::from_static(b"txn");
-            learner.on_bytes(&Packet::with(PacketKind::Proposal, EPOCH.next(), record).to_bytes(), NOW, &mut out);
-        }
-        (Some(kind), _) => learner.on_bytes(&Packet::bare(kind, EPOCH).to_bytes(), NOW, &mut out),
-        (None, "connected") => learner.on_connected(NOW, &mut out),
-        (None, "promised") => learner.on_promised(NOW, &mut out),
-        (None, "truncated") => learner.on_truncated(NOW, &mut out),
-        (None, "settled") => learner.on_settled(&Durable::of(Zxid::ZERO), &mut out),
-        (None, "adopted") => learner.on_adopted(NOW, &mut out),
-        (None, other) => panic!("no such event: {other}"),
+        "DIFF" => receive(Packet::bare(PacketKind::Diff, EPOCH)),
+        "TRUNC" => receive(Packet::bare(PacketKind::Trunc, EPOCH)),
+        "SNAP" => receive(Packet::bare(PacketKind::Snap, EPOCH)),
+        "PROPOSAL" => receive(Packet::with(PacketKind::Proposal, EPOCH.next(), "txn".into())),
+        "COMMIT" => receive(Packet::bare(PacketKind::Commit, EPOCH)),
+        "NEWLEADER" => receive(Packet::bare(PacketKind::NewLeader, EPOCH)),
+        "UPTODATE" => receive(Packet::bare(PacketKind::UpToDate, EPOCH)),
+        "PING" => receive(Packet::bare(PacketKind::Ping, EPOCH)),
+        "connected" => learner.on_connected(NOW, &mut out),
+        "promised" => learner.on_promised(NOW, &mut out),
+        "truncated" => learner.on_truncated(NOW, &mut out),
+        "settled" => learner.on_settled(&Durable::of(Zxid::ZERO), &mut out),
+        "adopted" => learner.on_adopted(NOW, &mut out),
+        other => panic!("no such event: {other}"),
     }
     !out.is_empty()
 }
