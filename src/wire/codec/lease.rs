@@ -9,8 +9,9 @@
 //!   answer  = REVALIDATE data (9 bytes)  | age i32 | 2 flags | identity, if any | 5 flags | ids of expiring sessions
 //! ```
 //!
-//! Each flag is one byte. The fields are in the order of their struct, and a request's second flag is unused. An answer
-//! cannot get a sixth flag, because readers expect session ids directly after the fifth.
+//! Each flag is one byte. The fields are in the order of their struct. Of a request's seven flags, the second is
+//! unused, and the fourth and the last are always set. An answer cannot get another flag, because readers expect
+//! session ids directly after the last.
 
 use super::identity::{Identity, IdentityTrailer};
 use super::peer::{Packet, PacketKind, Revalidate, Revalidated};
@@ -37,14 +38,10 @@ pub struct RequestTerms {
     pub identity: Option<Identity>,
     /// The learner commits on [`DURABLE`], and answers a `sync` at the zxid that SYNC names.
     pub commits_early: bool,
-    /// The learner supports ClickHouse Keeper's additional writes.
-    pub has_keeper_writes: bool,
     /// The operator wants this learner to lead.
     pub asks_to_lead: bool,
     /// The learner itself delays a client's handshake until the session's move is committed.
     pub awaits_moves: bool,
-    /// The learner keeps a table of each session's last touch, for use after an election.
-    pub shares_touches: bool,
     /// How strongly the operator prefers this learner as leader (`ringkeeper.leaderPriority`).
     pub priority: u8,
     /// With a nonzero priority: how many other voters the learner can reach. The leader ignores the priority of a
@@ -113,8 +110,8 @@ impl Fields<'_> {
 
 impl RequestTerms {
     pub fn packet(self) -> Packet {
-        let flags =
-            [self.commits_early, self.has_keeper_writes, self.asks_to_lead, self.awaits_moves, self.shares_touches];
+        // The constant flags announce ClickHouse Keeper's writes and the table of touches. Release 0.8.0 reads them.
+        let flags = [self.commits_early, true, self.asks_to_lead, self.awaits_moves, true];
         let tail = &[self.priority, self.reached_voters, self.keeps_tls_ports.into()];
         Fields { age_ms: self.age_ms, head: [self.is_mixed, false], identity: self.identity, flags, tail }
             .append_to(&Revalidate { session: SessionId::NONE, timeout_ms: 0 }.encode())
@@ -123,17 +120,15 @@ impl RequestTerms {
     /// `None`: this REVALIDATE is about a session, or does not come from a member that supports leases.
     pub fn decode(data: &[u8]) -> Option<RequestTerms> {
         let Fields { age_ms, head: [is_mixed, _], identity, flags, tail } = Fields::read(data, REQUEST_BYTES)?;
-        let [commits_early, has_keeper_writes, asks_to_lead, awaits_moves, shares_touches] = flags;
+        let [commits_early, _, asks_to_lead, awaits_moves, _] = flags;
         let [priority, reached_voters, tls] = std::array::from_fn(|at| tail.get(at).copied().unwrap_or(0));
         Some(RequestTerms {
             age_ms,
             is_mixed,
             identity,
             commits_early,
-            has_keeper_writes,
             asks_to_lead,
             awaits_moves,
-            shares_touches,
             priority,
             reached_voters,
             keeps_tls_ports: tls == 1,
@@ -194,28 +189,22 @@ mod tests {
         let request =
             RequestTerms { age_ms: 70, is_mixed: true, identity, priority: 3, reached_voters: 2, ..Default::default() };
         let answer = AnswerTerms { age_ms: 70, is_behind_expiry: true, identity, ..Default::default() };
-        for (flags, request, answer) in [
-            ("0100000000", RequestTerms { commits_early: true, ..request }, AnswerTerms { logs_moves: true, ..answer }),
-            (
-                "0001000000",
-                RequestTerms { has_keeper_writes: true, ..request },
-                AnswerTerms { has_keeper_writes: true, ..answer },
-            ),
-            ("0000010000", RequestTerms { asks_to_lead: true, ..request }, AnswerTerms { evicts: true, ..answer }),
-            (
-                "0000000100",
-                RequestTerms { awaits_moves: true, ..request },
-                AnswerTerms { shares_touches: true, ..answer },
-            ),
-            (
-                "0000000001",
-                RequestTerms { shares_touches: true, ..request },
-                AnswerTerms { takes_back: true, ..answer },
-            ),
+        for (flags, request) in [
+            ("0101000001", RequestTerms { commits_early: true, ..request }),
+            ("0001010001", RequestTerms { asks_to_lead: true, ..request }),
+            ("0001000101", RequestTerms { awaits_moves: true, ..request }),
         ] {
             let bytes = hex(&format!("0000000000000000 00000000 00000046 0100 {id} {flags} 030200"));
             assert_eq!(request.packet().data.unwrap(), bytes);
             assert_eq!(RequestTerms::decode(&bytes), Some(request));
+        }
+        for (flags, answer) in [
+            ("0100000000", AnswerTerms { logs_moves: true, ..answer }),
+            ("0001000000", AnswerTerms { has_keeper_writes: true, ..answer }),
+            ("0000010000", AnswerTerms { evicts: true, ..answer }),
+            ("0000000100", AnswerTerms { shares_touches: true, ..answer }),
+            ("0000000001", AnswerTerms { takes_back: true, ..answer }),
+        ] {
             let bytes = hex(&format!("0000000000000000 00 00000046 0001 {id} {flags} 0000000000000009"));
             assert_eq!(answer.packet([SessionId(9)]).data.unwrap(), bytes);
             assert_eq!(AnswerTerms::decode(&bytes), Some(answer));

@@ -35,7 +35,7 @@ impl Reports {
     /// answer without such a request shows that the learner has no lease support.
     pub(crate) fn ability(&self) -> Ability {
         let without_terms = if self.has_ponged_without_lease { Ability::PlainZab } else { Ability::Unknown };
-        self.terms.map_or(without_terms, Ability::of_learner)
+        if self.terms.is_some() { Ability::Full } else { without_terms }
     }
 
     /// The learner's `ringkeeper.leaderPriority`, or 0 if it reaches fewer `voters` than this leader does.
@@ -279,12 +279,6 @@ impl Learners {
     /// Whether a member without lease support has served clients through any of these links, also an ended one.
     pub fn were_mixed(&self) -> bool {
         self.are_mixed() || self.ended.iter().any(|ended| ended.is_mixed)
-    }
-
-    /// Whether no learner is known to lack this ability. A learner whose ability is still unknown passes.
-    pub fn may_all_have(&self, ability: Ability) -> bool {
-        !self.are_mixed()
-            && !self.live().any(|(_, link)| (Ability::PlainZab..ability).contains(&link.reports.ability()))
     }
 
     /// A learner that has not announced that it, and its observers, keep the TLS ports of a list of servers.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ringkeeper_wire::base::ServerId;
-use ringkeeper_wire::codec::lease::{AnswerTerms, RequestTerms};
+use ringkeeper_wire::codec::lease::AnswerTerms;
 
 use crate::View;
 
@@ -28,11 +28,6 @@ pub enum Ability {
 }
 
 impl Ability {
-    /// A learner's ability, from the flags in its lease request.
-    pub(crate) fn of_learner(terms: RequestTerms) -> Ability {
-        if terms.has_keeper_writes && terms.shares_touches { Ability::Full } else { Ability::Leases }
-    }
-
     /// A leader's ability, from the flags in its answer. Apache answers without terms.
     pub(crate) fn of_leader(terms: Option<AnswerTerms>) -> Ability {
         match terms {

@@ -193,11 +193,8 @@ impl Leases {
             // learner delays the reply itself. If it is false, the leader delays its answer to the learner.
             awaits_moves: !settings.observer && observers.is_none(),
             commits_early: following.lease_requests.commits_early && !settings.observer && observers.is_none(),
-            // This flag and `has_keeper_writes` announce features that this release always has.
-            shares_touches: true,
             priority: following.lease_requests.priority,
             reached_voters: following.lease_requests.reached_voters,
-            has_keeper_writes: true,
             keeps_tls_ports: observers.is_none_or(|observers| observers.dropping_tls_ports().is_none())
                 && mark("a learner is newer than 0.8.0"),
             asks_to_lead: std::mem::take(&mut following.lease_requests.asks_to_lead),

@@ -10,7 +10,6 @@ use ringkeeper_wire::base::{AuthIds, LinkId, SessionId};
 use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
-use ringkeeper_zab::sessions::Ability;
 
 use super::answer_when_confirmed;
 use crate::replica::core::EndAt;
@@ -105,7 +104,7 @@ impl LeadHandler<'_> {
         let quorum = ringkeeper_zab::sessions::Ensemble {
             quorum_confirmed_at: self.leader.led(),
             is_quorum: &|counts| views.has_quorum_of(counts),
-            all_share_touches: self.leader.learners().may_all_have(Ability::Full),
+            all_share_touches: !self.leader.learners().are_mixed(),
             are_all_leased: !self.leader.is_mixed(),
         };
         let touches = &mut self.clients.leases.touches;
