@@ -3,7 +3,6 @@
 
 use ringkeeper_state::mail::RequestKind;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid, Zxid, limits};
-use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply;
 
@@ -59,33 +58,11 @@ impl ReplyHandler<'_> {
         schedule_send(c, out);
     }
 
-    /// Charges a reply of `bytes` to the turn's budget, and then calls [`ReplyHandler::record_reply`].
+    /// Charges a reply to the turn's budget, and then calls [`ReplyHandler::record_replies`].
     #[inline(always)]
-    pub(crate) fn charge_and_record(
-        &mut self,
-        conn: ConnId,
-        meta: &RequestMeta,
-        bytes: usize,
-        error: Option<ErrorCode>,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        self.clients.budget.charge(budget::cost_of_bytes(bytes.saturating_sub(LENGTH_BYTES)));
-        self.record_reply(conn, meta, bytes, error, now, out);
-    }
-
-    /// As [`ReplyHandler::record_replies`], for one reply of `bytes`.
-    #[inline(always)]
-    pub(crate) fn record_reply(
-        &mut self,
-        conn: ConnId,
-        meta: &RequestMeta,
-        bytes: usize,
-        error: Option<ErrorCode>,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        self.record_replies(conn, &ReplyStats::single(meta, bytes, error), now, out);
+    pub(crate) fn charge_and_record(&mut self, conn: ConnId, reply_stats: ReplyStats, now: Now, out: &mut Effects) {
+        self.clients.budget.charge(budget::cost_of_bytes(reply_stats.bytes));
+        self.record_replies(conn, &reply_stats, now, out);
     }
 
     /// Adds one or more written replies to the statistics of the shard and the connection, and has them sent. The
@@ -105,16 +82,14 @@ impl ReplyHandler<'_> {
     pub(crate) fn charge_and_record_replicated(
         &mut self,
         conn: ConnId,
-        meta: &RequestMeta,
-        bytes: usize,
-        error: Option<ErrorCode>,
+        reply_stats: ReplyStats,
         now: Now,
         out: &mut Effects,
     ) {
-        let reply_stats = ReplyStats::single(meta, bytes, error);
         self.clients.budget.charge(budget::cost_of_bytes(reply_stats.bytes));
         self.counters.buffer_write_stats(reply_stats, now);
-        self.sample(if meta.op == OpCode::Sync { RequestKind::Sync } else { RequestKind::Write }, conn, &reply_stats);
+        let kind = if reply_stats.last.op == OpCode::Sync { RequestKind::Sync } else { RequestKind::Write };
+        self.sample(kind, conn, &reply_stats);
         self.record_for_conn(conn, &reply_stats, now, out);
     }
 

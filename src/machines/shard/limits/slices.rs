@@ -16,7 +16,7 @@ use crate::shard::reads::pages::PendingPage;
 use crate::shard::reads::serve::{RequestMeta, count_read};
 use crate::shard::reads::watches::PendingWatches;
 use crate::shard::reads::wider_reads::PendingRead;
-use crate::shard::reports::counters::Counters;
+use crate::shard::reports::counters::{Counters, ReplyStats};
 use crate::shard::reports::slow::AnsweredRead;
 use crate::shard::{Effects, schedule_send};
 
@@ -165,7 +165,7 @@ impl ReadHandler<'_> {
         }
         // Send a huge reply in pieces. All at once, it could exceed the output limit and close the connection.
         if bytes > limits::CONN_OUTPUT_MAX_BYTES / 2 {
-            self.replies().record_reply(conn, &meta, bytes, None, now, out);
+            self.replies().record_replies(conn, &ReplyStats::single(&meta, bytes, None), now, out);
             let read = AnsweredRead { meta, zxid, at: now };
             return self.clients.begin_reply(conn, LongReply { rest: reply.into(), events, read }, out);
         }
@@ -175,7 +175,7 @@ impl ReadHandler<'_> {
             c.output.extend_from_slice(&reply);
         }
         c.output.extend_from_slice(&events);
-        self.replies().charge_and_record(conn, &meta, bytes, None, now, out);
+        self.replies().charge_and_record(conn, ReplyStats::single(&meta, bytes, None), now, out);
         None
     }
 }

@@ -27,6 +27,7 @@ use crate::shard::committed::Committed;
 use crate::shard::handlers::ReadHandler;
 use crate::shard::limits::budget::{self, Cost, ENTRY_COST, SORT_COST};
 use crate::shard::limits::slices::{ListReply, LongRequest, PartialReply};
+use crate::shard::reports::counters::ReplyStats;
 use crate::shard::reports::slow::AnsweredRead;
 
 /// A getChildren that waits for the sorted names. It reads the tree and sets its watch only when they are ready.
@@ -101,7 +102,7 @@ impl ReadHandler<'_> {
             reply::reply(output, meta.xid, self.committed.applied, error, |_| {});
         }
         let bytes = output.len() - start;
-        self.replies().charge_and_record(conn, &meta, bytes, error, now, out);
+        self.replies().charge_and_record(conn, ReplyStats::single(&meta, bytes, error), now, out);
         None
     }
 
@@ -198,7 +199,7 @@ impl ReadHandler<'_> {
     ) -> Option<LongRequest> {
         let bytes =
             rest.write_head(&mut self.clients.conns.get_mut(conn)?.output, meta.xid, self.committed.applied, None);
-        self.replies().record_reply(conn, meta, bytes, None, now, out);
+        self.replies().record_replies(conn, &ReplyStats::single(meta, bytes, None), now, out);
         let read = AnsweredRead { meta: *meta, zxid: self.committed.applied, at: now };
         self.clients.begin_reply(conn, LongReply { rest, events: Vec::new(), read }, out)
     }

@@ -25,6 +25,7 @@ use crate::shard::committed::Committed;
 use crate::shard::handlers::{ChangeHandler, ReadHandler};
 use crate::shard::limits::budget::{Cost, ENTRY_COST};
 use crate::shard::limits::slices::LongRequest;
+use crate::shard::reports::counters::ReplyStats;
 use crate::shard::reports::slow::AnsweredRead;
 
 /// A read whose reply is not complete yet.
@@ -261,7 +262,7 @@ impl ReadHandler<'_> {
         let PendingRead { meta, zxid, progress, .. } = read;
         let rest = if outcome.is_ok() { progress.reply } else { Pieces::default() };
         let bytes = rest.write_head(&mut self.clients.conns.get_mut(conn)?.output, meta.xid, zxid, outcome.err());
-        self.replies().record_reply(conn, &meta, bytes, outcome.err(), now, out);
+        self.replies().record_replies(conn, &ReplyStats::single(&meta, bytes, outcome.err()), now, out);
         let read = AnsweredRead { meta, zxid, at: now };
         self.clients.begin_reply(conn, LongReply { rest, events: progress.events.into_bytes(), read }, out)
     }

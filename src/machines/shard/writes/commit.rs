@@ -16,6 +16,7 @@ use crate::shard::clients::liveness::{is_ping_overdue, needs_lease_check};
 use crate::shard::clients::queue::{Submitted, WriteForm};
 use crate::shard::reads::announced::AWAITS_KEEPER_WORD;
 use crate::shard::reads::serve::RequestMeta;
+use crate::shard::reports::counters::ReplyStats;
 use crate::shard::{Effects, Shard};
 
 const OUT_OF_ORDER: &str =
@@ -184,7 +185,7 @@ impl Shard {
         if waited_ms >= self.settings.slow_ms || start >= crate::shard::reports::slow::BACKLOG_BYTES {
             self.counters.stats.slow_replies.track_reply(&mut self.clients, &self.settings, conn, &meta, entry, now);
         }
-        self.replies().charge_and_record_replicated(conn, &meta, reply_bytes, error, now, out);
+        self.replies().charge_and_record_replicated(conn, ReplyStats::single(&meta, reply_bytes, error), now, out);
         if op == OpCode::CloseSession {
             // The client knows that its session has ended, so the reply has no delivery deadline.
             return self.clients.close_with_deadline(conn, None, out);
