@@ -185,11 +185,7 @@ fn an_existing_parent_can_be_checked_but_never_created() {
 #[test]
 fn a_reload_applies_to_existing_and_restored_watches() {
     let (mut rig, conn) = rig(AccessMode::Report);
-    let watch = request(1, OpCode::AddWatch, |w| {
-        w.string("/");
-        w.i32(1);
-    });
-    assert_eq!(errors(&mut rig, conn, &watch), [0]);
+    assert_eq!(errors(&mut rig, conn, &add_watch(1, "/", 1)), [0]);
     let restore = request(2, OpCode::SetWatches, |w| {
         w.i64(0);
         w.i32(1);

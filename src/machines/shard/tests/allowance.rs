@@ -3,19 +3,8 @@
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::mail::{ReplicaReport, SurveyKind, ToReplica, ToShard};
 use ringkeeper_wire::base::{ConnId, limits};
-use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
-
-fn set_watches(paths: &[String]) -> Vec<u8> {
-    request(-8, OpCode::SetWatches, |w| {
-        w.i64(0);
-        for list in [&[], paths, &[]] {
-            w.i32(list.len() as i32);
-            list.iter().for_each(|path| w.string(path));
-        }
-    })
-}
 
 #[test]
 fn the_largest_client_is_closed_when_memory_is_used_up() {
@@ -82,10 +71,10 @@ fn one_watch_too_many_fails_with_its_read() {
 fn watches_from_elsewhere_are_taken_all_or_none() {
     let mut rig = Rig::with(|settings| settings.allowance.watches = 3);
     let (first, second) = (rig.connect(), rig.connect());
-    let paths: Vec<String> = (0..4).map(|number| format!("/{number}")).collect();
-    rig.send(first, &set_watches(&paths[..3]));
+    let paths = |count: usize| (0..count).map(|number| format!("/{number}")).collect();
+    rig.send(first, &set_watches(0, paths(3)));
     assert_eq!(heads(&rig.output(first)), [(-8, 0)]);
-    rig.send(second, &set_watches(&paths[..1]));
+    rig.send(second, &set_watches(0, paths(1)));
     assert!(rig.is_closed(second) && rig.output(second).is_empty());
 }
 
@@ -155,7 +144,7 @@ fn a_shard_borrows_what_others_leave_and_gives_it_back() {
     let watch = |rig: &mut Rig, rounds: usize| {
         let conn = rig.connect();
         for round in 0..rounds {
-            rig.send(conn, &set_watches(&(0..500).map(|at| format!("/{round:035}{at:036}")).collect::<Vec<_>>()));
+            rig.send(conn, &set_watches(0, (0..500).map(|at| format!("/{round:035}{at:036}"))));
             rig.tick();
         }
         conn

@@ -47,13 +47,7 @@ fn an_idle_connection_gives_its_buffers_back_and_loses_no_request() {
 #[test]
 fn events_nobody_reads_end_the_connection() {
     let (mut rig, conn) = Rig::connected();
-    rig.send(
-        conn,
-        &request(1, OpCode::AddWatch, |w| {
-            w.string("/");
-            w.i32(1);
-        }),
-    );
+    rig.send(conn, &add_watch(1, "/", 1));
     let path = format!("/{}", "p".repeat(1 << 19));
     for _ in 0..limits::CONN_OUTPUT_MAX_BYTES / (1 << 20) {
         rig.commit(&create(&path, b""));
@@ -155,22 +149,16 @@ fn large_requests_are_gated_by_their_length_word() {
         settings.large_request_bytes = Some(1000);
         settings.large_requests_bytes_max = 2500;
     });
-    let big = |xid| {
-        request(xid, OpCode::SetData, |w| {
-            w.string("/a");
-            w.buffer(Some(&[0; 1500]));
-            w.i32(-1);
-        })
-    };
+    let big = set_data_request(1, "/a", 1500);
     let (first, second) = (rig.connect(), rig.connect());
-    rig.send(first, &big(1));
+    rig.send(first, &big);
     assert_eq!(rig.mail().len(), 1);
-    rig.send(second, &big(1)[..4]);
+    rig.send(second, &big[..4]);
     assert!(rig.is_closed(second));
     rig.answer(first, ok(1));
     let third = rig.connect();
     rig.mail();
-    rig.send(third, &big(1));
+    rig.send(third, &big);
     assert_eq!(rig.mail().len(), 1);
     assert_eq!(rig.shard.counters.metrics.counter(Counter::LargeRequestsRejected), 1);
 }
@@ -251,13 +239,7 @@ fn the_events_of_one_change_stay_within_the_memory_for_clients() {
     let mut rig = Rig::with(|it| it.allowance.memory_bytes = 1 << 20);
     for _ in 0..100 {
         let conn = rig.connect();
-        rig.send(
-            conn,
-            &request(1, OpCode::AddWatch, |w| {
-                w.string("/");
-                w.i32(1);
-            }),
-        );
+        rig.send(conn, &add_watch(1, "/", 1));
     }
     let entry = rig.entry(Default::default(), &create(&format!("/{}", "x".repeat(100_000)), b""), None);
     rig.shard.changes().apply_change(&entry.changes[0], entry.zxid, rig.now, &mut rig.out);

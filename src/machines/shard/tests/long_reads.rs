@@ -10,7 +10,7 @@ use super::rig::*;
 use crate::shard::Pool;
 
 /// Encodes a multiRead. Each read is an opcode, a path, and the rest of its body.
-fn multi_read<'a>(reads: impl IntoIterator<Item = (i32, &'a str, &'a [u8])>) -> Vec<u8> {
+pub(super) fn multi_read<'a>(reads: impl IntoIterator<Item = (i32, &'a str, &'a [u8])>) -> Vec<u8> {
     request(1, OpCode::MultiRead, |w| {
         for (code, path, rest) in reads {
             multi_header(w, code, -1);

@@ -1,7 +1,6 @@
 //! Tests that each server-wide limit has the same effect with one shard and with many.
 
 use ringkeeper_wire::base::{ConnId, SessionId, limits};
-use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
 use crate::shard::{ConnectionThrottle, Pool, Settings};
@@ -22,19 +21,11 @@ fn shards<const N: usize>(shard_count: u16, change: impl Fn(&mut Settings)) -> [
     })
 }
 
-fn write(bytes: usize) -> Vec<u8> {
-    request(1, OpCode::SetData, |w| {
-        w.string("/a");
-        w.buffer(Some(&vec![0; bytes]));
-        w.i32(-1);
-    })
-}
-
 /// Sends writes until the shard reads no more, and returns how many it has passed on.
 fn pipeline(rig: &mut Rig, conn: ConnId, bytes: usize) -> usize {
     rig.mail();
     while rig.shard.wants_input(conn) {
-        rig.send(conn, &write(bytes));
+        rig.send(conn, &set_data_request(1, "/a", bytes));
     }
     rig.mail().len()
 }
@@ -72,12 +63,12 @@ fn large_requests_count_on_all_shards_together() {
         (settings.large_request_bytes, settings.large_requests_bytes_max) = (Some(1000), 2500);
     });
     let (early, late, later) = (first.connect(), second.connect(), second.connect());
-    first.send(early, &write(1500));
-    second.send(late, &write(1500));
+    first.send(early, &set_data_request(1, "/a", 1500));
+    second.send(late, &set_data_request(1, "/a", 1500));
     assert!(!first.is_closed(early) && second.is_closed(late));
     first.answer(early, ok(1));
     first.end_turn();
-    second.send(later, &write(1500));
+    second.send(later, &set_data_request(1, "/a", 1500));
     assert!(!second.is_closed(later));
 }
 
@@ -107,7 +98,7 @@ fn shards_that_ask_at_the_same_time_do_not_both_get_what_is_left() {
         // No turn ends between the two shards.
         rig.shard.on_bytes(conn, &exists(1, "/a", true), rig.now, &mut rig.out);
         assert_eq!(heads(&rig.output(conn)), [(1, if is_first { -101 } else { -125 })]);
-        rig.shard.on_bytes(conn, &write(1500), rig.now, &mut rig.out);
+        rig.shard.on_bytes(conn, &set_data_request(1, "/a", 1500), rig.now, &mut rig.out);
         assert_eq!(rig.is_closed(conn), !is_first);
     }
 }
@@ -138,7 +129,7 @@ fn a_client_may_take_the_free_memory_between_two_ticks() {
         let conn = rig.connect();
         let mut sent = 0;
         while !rig.is_closed(conn) {
-            rig.send(conn, &write(10_000));
+            rig.send(conn, &set_data_request(1, "/a", 10_000));
             sent += 10_000;
         }
         assert!((3_900_000..=4_000_000).contains(&sent), "{count} shards: {sent}");

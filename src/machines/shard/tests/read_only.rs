@@ -72,10 +72,7 @@ fn reads_watches_and_pings_are_served_and_writes_and_sync_are_refused_in_their_t
         request(12, OpCode::CreateContainer, |_| {}),
         request(13, OpCode::Create2, |_| {}),
         request(14, OpCode::WhoAmI, |_| {}),
-        request(15, OpCode::AddWatch, |w| {
-            w.string("/a");
-            w.i32(1);
-        }),
+        add_watch(15, "/a", 1),
     ]
     .concat();
     rig.send(conn, &queue);

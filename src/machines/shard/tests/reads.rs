@@ -6,7 +6,9 @@ use ringkeeper_wire::base::{Acl, ErrorCode, Id, Perms, SessionId};
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::opcode::OpCode;
 
+use super::long_reads::multi_read;
 use super::rig::*;
+use super::sasl::identities;
 
 #[test]
 fn a_new_session_is_granted_byte_for_byte() {
@@ -33,10 +35,7 @@ fn a_new_session_is_granted_byte_for_byte() {
 fn an_old_client_gets_no_read_only_byte() {
     let mut rig = Rig::new();
     let conn = rig.accept();
-    let mut bytes = handshake(SessionId::NONE, &[0; 16], 10_000);
-    bytes.pop();
-    bytes[3] -= 1;
-    rig.send(conn, &bytes);
+    rig.send(conn, &handshake_of(SessionId::NONE, &[0; 16], 10_000, None));
     rig.grant(conn);
     assert_eq!(rig.output(conn).len(), 40);
 }
@@ -181,10 +180,7 @@ fn small_reads_have_their_bodies() {
     let mut names = strings(body(&mut rig, children(3, "/", false)));
     names.sort();
     assert_eq!(names, ["a", "ab", "zookeeper"]);
-    let who = body(&mut rig, request(4, OpCode::WhoAmI, |_| {}));
-    let mut reader = Reader::new(&who);
-    assert_eq!(reader.i32(), Ok(1));
-    assert_eq!((reader.string().unwrap(), reader.string().unwrap()), ("ip".into(), "127.0.0.1".into()));
+    assert_eq!(identities(&mut rig, conn), ["ip=127.0.0.1"]);
     let none: Vec<u8> = 0xffff_ffffu32.to_be_bytes().to_vec();
     assert_eq!(body(&mut rig, request(5, OpCode::Sasl, |w| w.buffer(Some(b"x")))), none);
 }
@@ -211,31 +207,14 @@ fn hashes_in_an_acl_are_for_admins() {
     rig.send(conn, &auth("digest", "super:test"));
     rig.output(conn);
     assert_eq!(ids(&mut rig), ["anyone", "u:hash"]);
-    rig.send(conn, &request(4, OpCode::WhoAmI, |_| {}));
-    let output = rig.output(conn);
-    let body = &frames(&output)[0].body;
-    let mut reader = Reader::new(body);
-    assert_eq!(reader.i32(), Ok(3));
-    let pairs: Vec<String> =
-        (0..3).map(|_| format!("{}={}", reader.string().unwrap(), reader.string().unwrap())).collect();
-    assert_eq!(pairs, ["ip=127.0.0.1", "super=", "digest=super"]);
+    assert_eq!(identities(&mut rig, conn), ["ip=127.0.0.1", "super=", "digest=super"]);
 }
 
 #[test]
 fn a_multi_read_answers_each_part() {
     let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/a", b"1"));
-    rig.send(
-        conn,
-        &request(1, OpCode::MultiRead, |w| {
-            for (op, path) in [(4, "/a"), (8, "/"), (4, "/none")] {
-                ringkeeper_wire::codec::reply::multi_header(w, op, -1);
-                w.string(path);
-                w.bool(true);
-            }
-            ringkeeper_wire::codec::reply::multi_end(w);
-        }),
-    );
+    rig.send(conn, &multi_read([(4, "/a"), (8, "/"), (4, "/none")].map(|(op, path)| (op, path, &[1_u8][..]))));
     let output = rig.output(conn);
     let frame = &frames(&output)[0];
     assert_eq!(frame.error, 0);

@@ -70,11 +70,7 @@ fn a_client_that_has_only_browsed_keepers_flags_gets_results() {
 }
 
 fn long_set_data() -> Vec<u8> {
-    request(1, OpCode::SetData, |w| {
-        w.string("/long");
-        w.buffer(Some(&[0; 2_000]));
-        w.i32(-1);
-    })
+    set_data_request(1, "/long", 2_000)
 }
 
 fn with_limit(refuses: bool) -> (Rig, ConnId) {

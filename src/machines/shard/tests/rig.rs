@@ -247,6 +247,32 @@ pub(crate) fn delete_request(xid: i32, path: &str) -> Vec<u8> {
     })
 }
 
+pub(crate) fn set_data_request(xid: i32, path: &str, value_bytes: usize) -> Vec<u8> {
+    request(xid, OpCode::SetData, |w| {
+        w.string(path);
+        w.buffer(Some(&vec![0; value_bytes]));
+        w.i32(-1);
+    })
+}
+
+pub(crate) fn add_watch(xid: i32, path: &str, mode: i32) -> Vec<u8> {
+    request(xid, OpCode::AddWatch, |w| {
+        w.string(path);
+        w.i32(mode);
+    })
+}
+
+/// Restores watches on znodes that did not exist at the zxid `seen`.
+pub(crate) fn set_watches(seen: i64, paths: impl ExactSizeIterator<Item = String>) -> Vec<u8> {
+    request(-8, OpCode::SetWatches, |w| {
+        w.i64(seen);
+        w.i32(0);
+        w.i32(paths.len() as i32);
+        paths.for_each(|path| w.string(&path));
+        w.i32(0);
+    })
+}
+
 pub(crate) fn ping() -> Vec<u8> {
     request(-2, OpCode::Ping, |_| {})
 }

@@ -38,7 +38,7 @@ fn log_in(rig: &mut Rig, conn: ConnId, user: (&str, &str)) -> ((i32, Vec<u8>), R
     (send(rig, conn, &response.token), response)
 }
 
-fn identities(rig: &mut Rig, conn: ConnId) -> Vec<String> {
+pub(super) fn identities(rig: &mut Rig, conn: ConnId) -> Vec<String> {
     rig.send(conn, &request(4, OpCode::WhoAmI, |_| {}));
     let output = rig.output(conn);
     let body = &frames(&output)[0].body;

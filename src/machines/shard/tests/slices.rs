@@ -93,13 +93,7 @@ fn many_watches_are_set_again_in_slices_and_no_change_between_them_is_missed() {
     let mut rig = with_children();
     let (greedy, modest, seen) = (rig.connect(), rig.connect(), rig.zxid);
     let count = 3 * limits::WATCHES_AT_ONCE;
-    let asked = request(-8, OpCode::SetWatches, |w| {
-        w.i64(seen.0);
-        w.i32(0);
-        w.i32(count as i32);
-        (1..=count).for_each(|number| w.string(&format!("/{number}")));
-        w.i32(0);
-    });
+    let asked = set_watches(seen.0, (0..count).map(|at| format!("/{}", at + 1)));
     rig.shard.on_bytes(greedy, &[asked, get_data(2, "/a", false)].concat(), rig.now, &mut rig.out);
     rig.shard.on_bytes(modest, &get_data(1, "/a", false), rig.now, &mut rig.out);
     assert_eq!((heads(&rig.output(greedy)), heads(&rig.output(modest))), (vec![], vec![(1, 0)]));

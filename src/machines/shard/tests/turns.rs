@@ -3,7 +3,6 @@
 
 use ringkeeper_state::mail::{SurveyKind, ToShard};
 use ringkeeper_wire::base::{ConnId, SessionId};
-use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
 use super::watches::fan_out;
@@ -95,21 +94,15 @@ fn reads_of_large_values() {
     });
 }
 
-fn set_watches(count: usize) -> Vec<u8> {
-    request(-8, OpCode::SetWatches, |w| {
-        w.i64(0);
-        w.i32(0);
-        w.i32(count as i32);
-        (0..count).for_each(|number| w.string(&format!("/{number}")));
-        w.i32(0);
-    })
+fn restore(count: usize) -> Vec<u8> {
+    set_watches(0, (0..count).map(|number| format!("/{number}")))
 }
 
 #[test]
 fn no_commit_can_come_between_a_few_restored_watches() {
     let mut rig = Rig::with(|it| (it.turn_nanos, it.visit_nanos) = (100, 10_000));
     let conn = rig.connect();
-    rig.shard.on_bytes(conn, &set_watches(100), rig.now, &mut rig.out);
+    rig.shard.on_bytes(conn, &restore(100), rig.now, &mut rig.out);
     let turns = changes_of(&mut rig, 0, |rig| rig.shard.clients.watches.watch_count());
     assert_eq!(turns.into_iter().max(), Some(100));
 }
@@ -118,7 +111,7 @@ fn no_commit_can_come_between_a_few_restored_watches() {
 fn watches_of_a_client_that_has_reconnected() {
     assert_bounded(5_000, |rig, count| {
         let conn = rig.connect();
-        rig.shard.on_bytes(conn, &set_watches(count), rig.now, &mut rig.out);
+        rig.shard.on_bytes(conn, &restore(count), rig.now, &mut rig.out);
         changes_of(rig, 0, |rig| rig.shard.clients.watches.watch_count())
     });
 }

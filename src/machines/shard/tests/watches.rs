@@ -11,13 +11,6 @@ fn events(rig: &mut Rig, conn: ConnId) -> Vec<(i32, String)> {
     frames(&output).iter().filter(|frame| frame.xid == -1).map(Frame::event).collect()
 }
 
-fn add_watch(xid: i32, path: &str, mode: i32) -> Vec<u8> {
-    request(xid, OpCode::AddWatch, |w| {
-        w.string(path);
-        w.i32(mode);
-    })
-}
-
 #[test]
 fn an_event_is_byte_for_byte_zookeepers() {
     let (mut rig, conn) = Rig::connected();
