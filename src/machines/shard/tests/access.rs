@@ -42,8 +42,7 @@ fn rig(mode: AccessMode) -> (Rig, ConnId) {
 }
 
 fn errors(rig: &mut Rig, conn: ConnId, requests: &[u8]) -> Vec<i32> {
-    rig.send(conn, requests);
-    heads(&rig.output(conn)).into_iter().map(|(_, error)| error).collect()
+    heads(&rig.exchange(conn, requests)).into_iter().map(|(_, error)| error).collect()
 }
 
 /// The request body for operation `code` on `path`. A new operation does not compile until it is listed here.
@@ -138,8 +137,7 @@ fn every_operation_is_refused_or_in_report_mode_only_recorded() {
 fn no_read_shows_a_nested_subtree() {
     for (code, path) in codes().flat_map(|code| [(code, CLOSED), (code, "/apps/own")]) {
         let (mut rig, conn) = rig(AccessMode::Enforce);
-        rig.send(conn, &[multi(OpCode::MultiRead, &[(code, path)]), single(code, path)].concat());
-        let output = rig.output(conn);
+        let output = rig.exchange(conn, &[multi(OpCode::MultiRead, &[(code, path)]), single(code, path)].concat());
         assert!(!output.is_empty() && !output.windows(6).any(|it| it == b"secret"), "{code} {path}");
     }
     let (mut rig, conn) = rig(AccessMode::Enforce);
@@ -314,8 +312,7 @@ fn a_resumed_sessions_login_counts_for_the_requests_that_it_follows() {
     ] {
         let (mut rig, _) = rig(AccessMode::Enforce);
         rig.shard.settings.accepts_late_logins = true;
-        let conn = rig.accept();
-        rig.send(conn, &renewal(ringkeeper_wire::base::SessionId(77)));
+        let conn = rig.accept_with(&renewal(ringkeeper_wire::base::SessionId(77)));
         rig.grant(conn);
         rig.output(conn);
         let (mut requests, mut found) = ([read(1), read(2)].concat(), Vec::new());

@@ -14,8 +14,7 @@ fn the_largest_client_is_closed_when_memory_is_used_up() {
     let half_a_frame = [&1_000_000_u32.to_be_bytes()[..], &[0; 300_000]].concat();
     let greedy: Vec<ConnId> = (0..3).map(|_| rig.connect()).collect();
     for conn in &modest {
-        rig.send(*conn, &get_data(1, "/data", true));
-        rig.output(*conn);
+        rig.exchange(*conn, &get_data(1, "/data", true));
         rig.shard.on_flushed(*conn, rig.now, &mut rig.out);
     }
     rig.send(greedy[0], &half_a_frame[..250_000]);
@@ -37,8 +36,7 @@ fn watches_and_identities_count_as_memory() {
     let (modest, watcher) = (rig.connect(), rig.connect());
     rig.send(modest, &exists(1, "/a", true));
     for number in 0..10 {
-        rig.send(watcher, &exists(number, &format!("/{number}{}", "x".repeat(100_000)), true));
-        rig.output(watcher);
+        rig.exchange(watcher, &exists(number, &format!("/{number}{}", "x".repeat(100_000)), true));
         rig.shard.on_flushed(watcher, rig.now, &mut rig.out);
     }
     assert!(rig.is_closed(watcher) && !rig.is_closed(modest));
@@ -56,24 +54,20 @@ fn one_watch_too_many_fails_with_its_read() {
         exists(4, "/a", true),
         exists(5, "/b", false),
     ];
-    rig.send(conn, &reads.concat());
-    assert_eq!(heads(&rig.output(conn)), [(1, -101), (2, 0), (3, -125), (4, -101), (5, -101)]);
-    rig.send(other, &exists(1, "/b", true));
-    assert_eq!(heads(&rig.output(other)), [(1, -101)]);
+    assert_eq!(heads(&rig.exchange(conn, &reads.concat())), [(1, -101), (2, 0), (3, -125), (4, -101), (5, -101)]);
+    assert_eq!(heads(&rig.exchange(other, &exists(1, "/b", true))), [(1, -101)]);
     assert_eq!(rig.shard.counters.metrics.met(Limit::Watches), 1);
     rig.commit(&create("/a", b""));
     rig.output(conn);
-    rig.send(conn, &exists(6, "/b", true));
-    assert_eq!(heads(&rig.output(conn)), [(6, -101)], "watches that are used up leave room");
+    assert_eq!(heads(&rig.exchange(conn, &exists(6, "/b", true))), [(6, -101)], "watches that are used up leave room");
 }
 
 #[test]
 fn watches_from_elsewhere_are_taken_all_or_none() {
     let mut rig = Rig::with(|settings| settings.allowance.watches = 3);
     let (first, second) = (rig.connect(), rig.connect());
-    let paths = |count: usize| (0..count).map(|number| format!("/{number}")).collect();
-    rig.send(first, &set_watches(0, paths(3)));
-    assert_eq!(heads(&rig.output(first)), [(-8, 0)]);
+    let paths = |count: usize| (0..count).map(|number| format!("/{number}"));
+    assert_eq!(heads(&rig.exchange(first, &set_watches(0, paths(3)))), [(-8, 0)]);
     rig.send(second, &set_watches(0, paths(1)));
     assert!(rig.is_closed(second) && rig.output(second).is_empty());
 }
@@ -87,10 +81,8 @@ fn identities_are_few_and_short() {
         rig.send(conn, &[auth("digest", &proof), auth("digest", &proof)].concat());
     }
     assert_eq!(heads(&rig.output(conn)), vec![(-4, 0); 2 * (limits::IDENTITIES_MAX - 1)]);
-    rig.send(conn, &auth("digest", "one:more"));
-    assert_eq!(heads(&rig.output(conn)), [(-4, -115)]);
-    rig.send(long, &auth("digest", &"x".repeat(700_000)));
-    assert_eq!(heads(&rig.output(long)), [(-4, -115)]);
+    assert_eq!(heads(&rig.exchange(conn, &auth("digest", "one:more"))), [(-4, -115)]);
+    assert_eq!(heads(&rig.exchange(long, &auth("digest", &"x".repeat(700_000)))), [(-4, -115)]);
     assert!(rig.is_closed(conn) && rig.is_closed(long));
     assert_eq!(rig.shard.counters.metrics.met(Limit::Identities), 2);
 }
@@ -107,15 +99,10 @@ fn a_connection_without_a_session_holds_a_handshake_and_no_more() {
 #[test]
 fn a_flood_of_words_is_answered_together() {
     let mut rig = Rig::new();
-    let ask = |rig: &mut Rig, word: &[u8]| {
-        let conn = rig.accept();
-        rig.send(conn, word);
-        conn
-    };
-    let at_once: Vec<ConnId> = (0..limits::SURVEYS_PER_SECOND).map(|_| ask(&mut rig, b"srvr")).collect();
+    let at_once: Vec<ConnId> = (0..limits::SURVEYS_PER_SECOND).map(|_| rig.accept_with(b"srvr")).collect();
     assert_eq!(rig.mail().len(), at_once.len());
     let late: Vec<ConnId> =
-        (0..100).map(|number| ask(&mut rig, if number % 2 == 0 { b"wchc" } else { b"wchp" })).collect();
+        (0..100).map(|number| rig.accept_with(if number % 2 == 0 { b"wchc" } else { b"wchp" })).collect();
     assert!(rig.mail().is_empty());
     rig.shard.on_hangup(late[0], &mut rig.out);
     rig.mail();

@@ -69,8 +69,7 @@ fn a_write_waits_for_expensive_reads_before_it_and_not_for_cheap_ones() {
     assert_eq!(rig.mail().len(), 2);
     rig.send(conn, &[ephemerals(4), delete_request(5, "/none")].concat());
     assert!(rig.mail().is_empty() && !rig.shard.wants_input(conn));
-    let entry = rig.entry(SessionId(9), &delete(&format!("/a/{:0104}", 1)), Some((conn, ok(1))));
-    rig.deliver(vec![entry]);
+    rig.commit_as(SessionId(9), &delete(&format!("/a/{:0104}", 1)), Some((conn, ok(1))));
     assert!(rig.mail().is_empty());
     rig.answer(conn, ok(3));
     assert!(matches!(rig.mail()[..], [ToReplica::Submit(_)]));

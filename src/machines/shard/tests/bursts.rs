@@ -76,8 +76,7 @@ fn run(seed: u64, trailer: &[u8]) -> (Vec<u8>, String) {
                 let ToReplica::Submit(submit) = mail else { continue };
                 rig.commit(&delete(names[0]));
                 names.reverse();
-                let entry = rig.entry(SessionId(1), &create(names[0], b"next"), Some((conn, ok(submit.xid.0))));
-                rig.deliver(vec![entry]);
+                rig.commit_as(SessionId(1), &create(names[0], b"next"), Some((conn, ok(submit.xid.0))));
             }
         }
     }

@@ -37,8 +37,7 @@ fn noise(rng: &mut SplitMix64) -> Vec<u8> {
 fn noise_closes_only_its_own_connection_and_keeps_no_memory() {
     for seed in 1..60u64 {
         let mut rng = SplitMix64(seed);
-        let mut rig = Rig::new();
-        let witness = rig.connect();
+        let (mut rig, witness) = Rig::connected();
         let mut noisy = rig.connect();
         for step in 0..300 {
             let bytes = noise(&mut rng);
@@ -59,8 +58,7 @@ fn noise_closes_only_its_own_connection_and_keeps_no_memory() {
                 rig.output(noisy);
                 rig.shard.on_flushed(noisy, rig.now, &mut rig.out);
             }
-            rig.send(witness, &ping());
-            assert_eq!(heads(&rig.output(witness)), [(-2, 0)], "seed {seed} step {step}");
+            assert_eq!(heads(&rig.exchange(witness, &ping())), [(-2, 0)], "seed {seed} step {step}");
         }
         rig.shard.on_hangup(noisy, &mut rig.out);
         assert!(rig.shard.clients.watches.is_empty());
@@ -79,14 +77,11 @@ fn a_stream_means_the_same_however_it_is_split() {
         request(4, OpCode::WhoAmI, |_| {}),
     ]
     .concat();
-    let mut whole = Rig::new();
-    let conn = whole.connect();
-    whole.send(conn, &stream);
-    let expected = whole.output(conn);
+    let (mut whole, conn) = Rig::connected();
+    let expected = whole.exchange(conn, &stream);
     for seed in 1..30u64 {
         let mut rng = SplitMix64(seed);
-        let mut rig = Rig::new();
-        let conn = rig.connect();
+        let (mut rig, conn) = Rig::connected();
         let mut rest = &stream[..];
         while !rest.is_empty() {
             let (piece, tail) = rest.split_at((1 + rng.below(30) as usize).min(rest.len()));

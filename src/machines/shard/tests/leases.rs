@@ -30,8 +30,7 @@ fn tick_for_ms(rig: &mut Rig, ms: u64) {
 }
 
 fn is_answered(rig: &mut Rig, conn: ConnId) -> bool {
-    rig.send(conn, &ping());
-    !rig.output(conn).is_empty()
+    !rig.exchange(conn, &ping()).is_empty()
 }
 
 #[test]
@@ -99,8 +98,7 @@ fn clients_that_are_turned_away_are_counted_for_one_line() {
     let mut rig = member();
     rig.serve(Service::Nobody);
     for _ in 0..7 {
-        let conn = rig.accept();
-        rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
+        rig.accept_with(&handshake(SessionId::NONE, &[0; 16], 10_000));
     }
     rig.tick();
     rig.tick();
@@ -116,8 +114,7 @@ fn a_login_that_is_answered_is_a_sign_of_life() {
     for _ in 0..5 {
         rig.pass_ms(3_000);
         renew(&mut rig);
-        rig.send(conn, &auth("digest", "user:pass"));
-        assert!(!rig.output(conn).is_empty());
+        assert!(!rig.exchange(conn, &auth("digest", "user:pass")).is_empty());
         rig.tick();
         let has_touch = |mail: &ToReplica| matches!(mail, ToReplica::Heard { sessions, .. } if sessions.len() == 1);
         assert!(rig.mail().iter().any(has_touch));
@@ -145,8 +142,7 @@ fn replies_and_events_wait_for_a_new_lease() {
     rig.commit(&create("/long", &[0; 70_000]));
     let [watcher, reader] = [(); 2].map(|()| rig.connect());
     rig.shard.allow_lending(reader);
-    rig.send(watcher, &get_data(1, "/a", true));
-    rig.output(watcher);
+    rig.exchange(watcher, &get_data(1, "/a", true));
     rig.out.dirty.clear();
     rig.pass_ms(5_000);
     rig.commit(&set_data("/a", b"new", 1));
@@ -198,8 +194,7 @@ fn an_event_waits_for_an_overdue_ping() {
     for (is_member, silent_ms) in [(true, 3_300), (true, 3_400), (false, 3_300), (false, 3_400)] {
         let mut rig = if is_member { member() } else { Rig::new() };
         let conn = rig.connect();
-        rig.send(conn, &exists(1, "/a", true));
-        rig.output(conn);
+        rig.exchange(conn, &exists(1, "/a", true));
         rig.shard.on_flushed(conn, rig.now, &mut rig.out);
         rig.pass_ms(silent_ms);
         for path in ["/a", "/b"] {
@@ -219,8 +214,7 @@ fn no_event_waits_for_a_library_that_pings_after_two_thirds() {
     let (mut rig, conn) = Rig::connected();
     rig.pass_ms(6_666);
     rig.shard.on_tick(rig.now, &mut rig.out);
-    rig.send(conn, &exists(1, "/a", true));
-    rig.output(conn);
+    rig.exchange(conn, &exists(1, "/a", true));
     rig.shard.on_flushed(conn, rig.now, &mut rig.out);
     rig.pass_ms(5_000);
     rig.commit(&create("/a", b""));
@@ -230,8 +224,7 @@ fn no_event_waits_for_a_library_that_pings_after_two_thirds() {
 /// Returns a connection with a watch event that is in its output but not yet sent.
 fn with_queued_event(rig: &mut Rig) -> ConnId {
     let conn = rig.connect();
-    rig.send(conn, &exists(1, "/a", true));
-    rig.output(conn);
+    rig.exchange(conn, &exists(1, "/a", true));
     rig.shard.on_flushed(conn, rig.now, &mut rig.out);
     rig.commit(&create("/a", b""));
     assert!(!rig.shard.output(conn).is_empty());
@@ -276,8 +269,7 @@ fn a_new_event_does_not_leave_after_a_pause_of_any_length() {
     for pause_ms in [3_500, 8_000, 60_000] {
         let mut rig = member();
         let conn = rig.connect();
-        rig.send(conn, &exists(1, "/a", true));
-        rig.output(conn);
+        rig.exchange(conn, &exists(1, "/a", true));
         // Turn off the rule for quiet clients, so that only the lease can withhold the event.
         rig.shard.clients.conns.get_mut(conn).unwrap().pings_late = true;
         rig.pass_ms(pause_ms);
@@ -319,6 +311,5 @@ fn an_event_that_was_queued_before_a_pause_waits_for_an_overdue_ping() {
     rig.pass_ms(3_500);
     rig.end_turn();
     assert!(rig.output(conn).is_empty());
-    rig.send(conn, &ping());
-    assert_eq!(heads(&rig.output(conn)), [(-1, 0), (-2, 0)]);
+    assert_eq!(heads(&rig.exchange(conn, &ping())), [(-1, 0), (-2, 0)]);
 }

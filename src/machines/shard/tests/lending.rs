@@ -61,8 +61,7 @@ fn the_answer_to_a_write_comes_behind_a_reply_that_is_half_sent() {
         rig.answer(conn, ok(1));
         let first = receive(&mut rig, conn, 12_345);
         assert_eq!(rig.shard.is_lending(conn), lends);
-        let entry = rig.entry(SessionId(1), &delete("/b"), Some((conn, ok(3))));
-        rig.deliver(vec![entry]);
+        rig.commit_as(SessionId(1), &delete("/b"), Some((conn, ok(3))));
         [first, receive_all(&mut rig, conn, &mut SplitMix64(1))].concat()
     });
     assert_eq!(heads(&lent), [(1, 0), (2, 0), (3, 0)]);

@@ -13,8 +13,7 @@ fn a_client_that_does_not_read_its_replies_gets_no_more() {
     let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/big", &vec![b'x'; 400_000]));
     let reads: Vec<u8> = (1..=10).flat_map(|xid| get_data(xid, "/big", false)).collect();
-    rig.send(conn, &reads);
-    let first = rig.output(conn);
+    let first = rig.exchange(conn, &reads);
     assert_eq!(frames(&first).len(), 3, "serving stops at the first reply beyond the mark");
     rig.out.resume.clear();
     let mut seen = 3;
@@ -97,8 +96,7 @@ fn the_queue_behind_a_write_is_bounded() {
 
 #[test]
 fn a_paused_connection_touches_its_session() {
-    let mut rig = Rig::with(|settings| settings.outstanding_max = 1);
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected_with(|settings| settings.outstanding_max = 1);
     let session = rig.shard.clients.conns.get(conn).unwrap().session;
     let writes: Vec<u8> = (1..=5).flat_map(|xid| delete_request(xid, "/a")).collect();
     rig.send(conn, &writes);
@@ -119,8 +117,7 @@ fn silence_ends_connections() {
     let (silent, talking, nobody) = (rig.connect(), rig.connect(), rig.accept());
     for _ in 0..600 {
         rig.pass_ms(50);
-        rig.send(talking, &ping());
-        rig.output(talking);
+        rig.exchange(talking, &ping());
         rig.tick();
     }
     assert!(rig.is_closed(silent) && rig.is_closed(nobody) && !rig.is_closed(talking));
@@ -187,8 +184,7 @@ fn the_connection_throttle_refuses_handshakes() {
         settings.connection_throttle = ConnectionThrottle { tokens: 1, fill_time_ms: 1000, ..Default::default() };
     });
     rig.connect();
-    let conn = rig.accept();
-    rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
+    let conn = rig.accept_with(&handshake(SessionId::NONE, &[0; 16], 10_000));
     assert!(rig.is_closed(conn) && rig.mail().is_empty());
     assert_eq!(rig.shard.counters.metrics.counter(Counter::ConnectionRejected), 1);
 }
@@ -207,8 +203,7 @@ fn a_blocked_queue_waits_for_its_client_but_never_sees_a_later_write() {
     let served = frames(&rig.output(conn)).len();
     assert_eq!(served, 3, "the write, and reads until more than a mebibyte waits for the client");
     rig.send(conn, &ping());
-    let entry = rig.entry(SessionId(9), &delete("/big"), Some((conn, ok(51))));
-    rig.deliver(vec![entry]);
+    rig.commit_as(SessionId(9), &delete("/big"), Some((conn, ok(51))));
     let mut output = rig.output(conn);
     assert_eq!(heads(&output).last(), Some(&(51, 0)), "what is behind the write waits for the client again");
     rig.shard.on_flushed(conn, rig.now, &mut rig.out);

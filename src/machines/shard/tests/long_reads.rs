@@ -27,8 +27,7 @@ pub(super) fn repeated(path: &str, count: usize) -> Vec<u8> {
 
 fn clickhouse(rig: &mut Rig) -> ConnId {
     let conn = rig.connect();
-    rig.send(conn, &get_data(0, "/keeper/feature_flags", false));
-    rig.output(conn);
+    rig.exchange(conn, &get_data(0, "/keeper/feature_flags", false));
     conn
 }
 
@@ -82,8 +81,7 @@ fn amid_changes_a_read_in_slices_gives_the_reply_and_events_of_one_that_is_answe
             let (conn, rng) = (rig.connect(), &mut SplitMix64(seed));
             has_sorted_names.then(|| rig.shard.committed.listings.children_min = 2);
             (0..30).for_each(|_| change(&mut rig, rng));
-            rig.send(conn, &[exists(1, PATHS[2], true), children(2, PATHS[0], true)].concat());
-            rig.output(conn);
+            rig.exchange(conn, &[exists(1, PATHS[2], true), children(2, PATHS[0], true)].concat());
             rig.shard.clients.conns.get_mut(conn).unwrap().turns_to_skip = 0;
             let reads = (0..12).map(|_| (*rng.pick(&kinds), *rng.pick(&PATHS)));
             let request = multi_read(reads.map(|((code, rest), path)| (code, path, rest)));

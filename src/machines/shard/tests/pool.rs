@@ -77,8 +77,7 @@ fn watches_count_on_all_shards_together() {
     let [mut first, mut second] = shards(4, |settings| settings.allowance.watches = 8);
     let (early, late) = (first.connect(), second.connect());
     let is_set = |rig: &mut Rig, conn, number: usize| {
-        rig.send(conn, &exists(1, &format!("/{number}"), true));
-        heads(&rig.output(conn)) == [(1, -101)]
+        heads(&rig.exchange(conn, &exists(1, &format!("/{number}"), true))) == [(1, -101)]
     };
     assert_eq!((0..20).filter(|number| is_set(&mut first, early, *number)).count(), 8);
     assert!(!is_set(&mut second, late, 0));
@@ -108,8 +107,7 @@ fn all_shards_take_their_tokens_from_one_bucket() {
     let throttle = ConnectionThrottle { tokens: 8, fill_time_ms: 1000, ..Default::default() };
     let [mut first, mut second] = shards(4, |settings| settings.connection_throttle = throttle);
     let is_admitted = |rig: &mut Rig| {
-        let conn = rig.accept();
-        rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
+        let conn = rig.accept_with(&handshake(SessionId::NONE, &[0; 16], 10_000));
         !rig.is_closed(conn)
     };
     assert_eq!((0..20).filter(|_| is_admitted(&mut first)).count(), 8);

@@ -116,8 +116,7 @@ fn its_clients_are_hung_up_on_when_it_ends_whatever_comes_next() {
     for next in [Service::Nobody, Service::Everybody] {
         let mut rig = reader();
         let (live, connecting) = (connect(&mut rig), let_in(&mut rig, Some(true)));
-        let word = rig.accept();
-        rig.send(word, b"srvr");
+        let word = rig.accept_with(b"srvr");
         rig.serve(next);
         assert!(rig.is_closed(live) && rig.is_closed(connecting) && !rig.is_closed(word));
         // The replica may have sent its answer before the shard changed its service.

@@ -13,8 +13,7 @@ use super::sasl::identities;
 #[test]
 fn a_new_session_is_granted_byte_for_byte() {
     let mut rig = Rig::new();
-    let conn = rig.accept();
-    rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 1));
+    let conn = rig.accept_with(&handshake(SessionId::NONE, &[0; 16], 1));
     let mail = rig.mail();
     let [ToReplica::Connect(connect)] = &mail[..] else { panic!("{mail:?}") };
     assert_eq!((connect.session, connect.timeout_ms), (SessionId::NONE, 4000));
@@ -34,8 +33,7 @@ fn a_new_session_is_granted_byte_for_byte() {
 #[test]
 fn an_old_client_gets_no_read_only_byte() {
     let mut rig = Rig::new();
-    let conn = rig.accept();
-    rig.send(conn, &handshake_of(SessionId::NONE, &[0; 16], 10_000, None));
+    let conn = rig.accept_with(&handshake_of(SessionId::NONE, &[0; 16], 10_000, None));
     rig.grant(conn);
     assert_eq!(rig.output(conn).len(), 40);
 }
@@ -44,18 +42,15 @@ fn an_old_client_gets_no_read_only_byte() {
 fn a_wrong_password_looks_like_an_expired_session() {
     let mut rig = Rig::new();
     let zeros = [&[0, 0, 0, 37][..], &[0; 19], &[16], &[0; 17]].concat();
-    let wrong = rig.accept();
-    rig.send(wrong, &handshake(SessionId(5), &[1; 16], 10_000));
+    let wrong = rig.accept_with(&handshake(SessionId(5), &[1; 16], 10_000));
     assert!(rig.mail().is_empty(), "the replica never learns of a false claim");
     assert_eq!(rig.output(wrong), zeros);
     assert!(rig.is_closed(wrong));
-    let unknown = rig.accept();
-    rig.send(unknown, &renewal(SessionId(5)));
+    let unknown = rig.accept_with(&renewal(SessionId(5)));
     assert!(matches!(rig.mail()[..], [ToReplica::Connect(_)]));
     rig.answer(unknown, AnswerKind::Refused);
     assert_eq!(rig.output(unknown), zeros);
-    let ahead = rig.accept();
-    rig.send(ahead, &renewal(SessionId(6)));
+    let ahead = rig.accept_with(&renewal(SessionId(6)));
     rig.answer(ahead, AnswerKind::Behind);
     assert!(rig.output(ahead).is_empty() && rig.is_closed(ahead));
 }
@@ -65,16 +60,14 @@ fn with_a_secret_only_the_password_that_was_given_opens_a_session() {
     let member =
         |secret| Rig::with(|settings| settings.passwords = ringkeeper_state::session::Passwords::with_secret(secret));
     let mut home = member("ours");
-    let conn = home.accept();
-    home.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
+    let conn = home.accept_with(&handshake(SessionId::NONE, &[0; 16], 10_000));
     let session = home.grant(conn);
     let given = handshake(session, &home.output(conn)[24..40], 10_000);
     for (secret, claim, opens) in
         [("ours", &given, true), ("theirs", &given, false), ("ours", &renewal(session), false)]
     {
         let mut rig = member(secret);
-        let conn = rig.accept();
-        rig.send(conn, claim);
+        let conn = rig.accept_with(claim);
         assert_eq!(rig.is_closed(conn), !opens);
     }
 }
@@ -139,8 +132,7 @@ fn reads_fail_as_zookeeper_says() {
         (request(12, OpCode::GetAllChildrenNumber, |w| w.string("/s")), -102),
     ];
     for (bytes, error) in cases {
-        rig.send(conn, &bytes);
-        let output = rig.output(conn);
+        let output = rig.exchange(conn, &bytes);
         assert_eq!(frames(&output)[0].error, error, "{bytes:?}");
     }
     assert_eq!(rig.shard.clients.watches.watch_count(), 1, "only exists waits for what is not there");
@@ -149,10 +141,8 @@ fn reads_fail_as_zookeeper_says() {
     assert_eq!(rig.mail().len(), 1, "but a multi, which is numbered before it is read");
     rig.answer(conn, failed(13, ErrorCode::MarshallingError));
     rig.output(conn);
-    rig.send(conn, &auth("digest", "user:pass"));
-    rig.output(conn);
-    rig.send(conn, &get_data(14, "/s", false));
-    assert_eq!(heads(&rig.output(conn)), [(14, 0)]);
+    rig.exchange(conn, &auth("digest", "user:pass"));
+    assert_eq!(heads(&rig.exchange(conn, &get_data(14, "/s", false))), [(14, 0)]);
     assert!(rig.out.close.is_empty());
 }
 
@@ -161,13 +151,9 @@ fn small_reads_have_their_bodies() {
     let (mut rig, conn) = Rig::connected();
     let session = rig.shard.clients.conns.get(conn).unwrap().session;
     for path in ["/a", "/ab"] {
-        let entry = rig.entry(session, &create_with(path, b"", &ringkeeper_wire::base::open_acl(), true), None);
-        rig.deliver(vec![entry]);
+        rig.commit_as(session, &create_with(path, b"", &ringkeeper_wire::base::open_acl(), true), None);
     }
-    let body = |rig: &mut Rig, bytes: Vec<u8>| {
-        rig.send(conn, &bytes);
-        frames(&rig.output(conn)).remove(0).body
-    };
+    let body = |rig: &mut Rig, bytes: Vec<u8>| frames(&rig.exchange(conn, &bytes)).remove(0).body;
     let strings = |body: Vec<u8>| -> Vec<String> {
         Reader::new(&body).strings().unwrap().iter().map(|text| text.to_string()).collect()
     };
@@ -198,14 +184,12 @@ fn hashes_in_an_acl_are_for_admins() {
     ];
     rig.commit(&create_with("/a", b"", &list, false));
     let ids = |rig: &mut Rig| -> Vec<String> {
-        rig.send(conn, &request(1, OpCode::GetAcl, |w| w.string("/a")));
-        let output = rig.output(conn);
+        let output = rig.exchange(conn, &request(1, OpCode::GetAcl, |w| w.string("/a")));
         let acl = Reader::new(&frames(&output)[0].body).acl().unwrap().unwrap();
         acl.into_iter().map(|acl| acl.unwrap().id.id.to_string()).collect()
     };
     assert_eq!(ids(&mut rig), ["anyone", "u:x"]);
-    rig.send(conn, &auth("digest", "super:test"));
-    rig.output(conn);
+    rig.exchange(conn, &auth("digest", "super:test"));
     assert_eq!(ids(&mut rig), ["anyone", "u:hash"]);
     assert_eq!(identities(&mut rig, conn), ["ip=127.0.0.1", "super=", "digest=super"]);
 }
@@ -235,10 +219,8 @@ fn a_multi_read_answers_each_part() {
 #[test]
 fn unsupported_operations_end_the_connection_with_an_answer() {
     for op in [0, 10, 13, -1, -10, 20, 23, 99, 108, i32::MAX] {
-        let mut rig = Rig::new();
-        let conn = rig.connect();
-        rig.send(conn, &raw_request(3, op, |w| w.string("/a")));
-        let output = rig.output(conn);
+        let (mut rig, conn) = Rig::connected();
+        let output = rig.exchange(conn, &raw_request(3, op, |w| w.string("/a")));
         let [frame] = &frames(&output)[..] else { panic!() };
         assert_eq!((frame.xid, frame.zxid, frame.error), (3, -1, ErrorCode::Unimplemented.code()), "{op}");
         assert!(rig.is_closed(conn), "{op}");
@@ -248,34 +230,27 @@ fn unsupported_operations_end_the_connection_with_an_answer() {
 #[test]
 fn authentication_fails_loudly_and_is_enforced_when_told() {
     for scheme in ["world", "super", "sasl", "x509", "nonsense"] {
-        let mut rig = Rig::new();
-        let conn = rig.connect();
-        rig.send(conn, &auth(scheme, "a:b"));
-        assert_eq!(heads(&rig.output(conn)), [(-4, -115)], "{scheme}");
+        let (mut rig, conn) = Rig::connected();
+        assert_eq!(heads(&rig.exchange(conn, &auth(scheme, "a:b"))), [(-4, -115)], "{scheme}");
         assert!(rig.is_closed(conn), "{scheme}");
     }
     let enforce = |settings: &mut crate::shard::Settings| settings.enforced_schemes = vec!["digest".into()];
-    let mut rig = Rig::with(enforce);
-    let conn = rig.connect();
-    rig.send(conn, &ping());
-    let output = rig.output(conn);
+    let (mut rig, conn) = Rig::connected_with(enforce);
+    let output = rig.exchange(conn, &ping());
     assert_eq!((frames(&output)[0].error, frames(&output)[0].zxid), (-124, 0));
     assert!(rig.is_closed(conn));
     let conn = rig.connect();
-    rig.send(conn, &[auth("digest", "a:b"), ping()].concat());
-    assert_eq!(heads(&rig.output(conn)), [(-4, 0), (-2, 0)]);
+    assert_eq!(heads(&rig.exchange(conn, &[auth("digest", "a:b"), ping()].concat())), [(-4, 0), (-2, 0)]);
 }
 
 #[test]
 fn malformed_frames_end_the_connection_without_a_reply() {
     for bytes in [&[0xff, 0xff, 0xff, 0xff][..], &[0, 0x10, 0, 0], &[0, 0, 0, 7, 1, 2, 3, 4, 5, 6, 7], &[0, 0, 0, 0]] {
-        let mut rig = Rig::new();
-        let conn = rig.connect();
+        let (mut rig, conn) = Rig::connected();
         rig.send(conn, bytes);
         rig.await_rest_of_oversized();
         assert!(rig.is_closed(conn) && rig.output(conn).is_empty(), "{bytes:?}");
-        let fresh = rig.accept();
-        rig.send(fresh, bytes);
+        let fresh = rig.accept_with(bytes);
         assert!(rig.is_closed(fresh) && rig.output(fresh).is_empty(), "{bytes:?}");
     }
 }

@@ -52,8 +52,7 @@ fn a_refused_multi_has_a_result_for_each_operation() {
 #[test]
 fn clickhouse_gets_no_results_after_an_error_in_the_header() {
     let (mut rig, conn) = Rig::connected();
-    rig.send(conn, &get_data(1, "/keeper/feature_flags", false));
-    rig.output(conn);
+    rig.exchange(conn, &get_data(1, "/keeper/feature_flags", false));
     rig.send(conn, &three_deletes());
     refuse_on_the_replica(&mut rig, conn);
     assert_eq!(errors(&mut rig, conn), (0, vec![-5, -2, -2]));
@@ -62,8 +61,7 @@ fn clickhouse_gets_no_results_after_an_error_in_the_header() {
 #[test]
 fn a_client_that_has_only_browsed_keepers_flags_gets_results() {
     let (mut rig, conn) = Rig::connected();
-    rig.send(conn, &[get_data(1, "/", false), get_data(2, "/keeper/feature_flags", false)].concat());
-    rig.output(conn);
+    rig.exchange(conn, &[get_data(1, "/", false), get_data(2, "/keeper/feature_flags", false)].concat());
     rig.send(conn, &three_deletes());
     refuse_on_the_replica(&mut rig, conn);
     assert_eq!(errors(&mut rig, conn), (-5, vec![-5, -2, -2]));
@@ -74,9 +72,7 @@ fn long_set_data() -> Vec<u8> {
 }
 
 fn with_limit(refuses: bool) -> (Rig, ConnId) {
-    let mut rig = Rig::with(|it| (it.frame_bytes_max, it.refuses_oversized_writes) = (1_000, refuses));
-    let conn = rig.connect();
-    (rig, conn)
+    Rig::connected_with(|it| (it.frame_bytes_max, it.refuses_oversized_writes) = (1_000, refuses))
 }
 
 /// The lengths and paths that `status` would show. Each request must also have been counted.

@@ -36,7 +36,11 @@ impl Rig {
 
     /// A new rig, and a connection with a session.
     pub(crate) fn connected() -> (Rig, ConnId) {
-        let mut rig = Rig::new();
+        Rig::connected_with(|_| {})
+    }
+
+    pub(crate) fn connected_with(change: impl FnOnce(&mut Settings)) -> (Rig, ConnId) {
+        let mut rig = Rig::with(change);
         let conn = rig.connect();
         (rig, conn)
     }
@@ -64,6 +68,19 @@ impl Rig {
     pub(crate) fn send(&mut self, conn: ConnId, bytes: &[u8]) {
         self.shard.on_bytes(conn, bytes, self.now, &mut self.out);
         self.end_turn();
+    }
+
+    /// A new connection that has sent `bytes`.
+    pub(crate) fn accept_with(&mut self, bytes: &[u8]) -> ConnId {
+        let conn = self.accept();
+        self.send(conn, bytes);
+        conn
+    }
+
+    /// Sends `bytes`, and takes the connection's output.
+    pub(crate) fn exchange(&mut self, conn: ConnId, bytes: &[u8]) -> Vec<u8> {
+        self.send(conn, bytes);
+        self.output(conn)
     }
 
     /// Ends the turn, and further turns while work is deferred, as the driver does.
@@ -148,7 +165,11 @@ impl Rig {
 
     /// Delivers a transaction of another client.
     pub(crate) fn commit(&mut self, txn: &Txn<'_>) {
-        let entry = self.entry(SessionId(0x77), txn, None);
+        self.commit_as(SessionId(0x77), txn, None);
+    }
+
+    pub(crate) fn commit_as(&mut self, session: SessionId, txn: &Txn<'_>, answer: Option<(ConnId, AnswerKind)>) {
+        let entry = self.entry(session, txn, answer);
         self.deliver(vec![entry]);
     }
 }

@@ -22,8 +22,7 @@ fn rig(change: impl FnOnce(&mut Settings)) -> Rig {
 
 /// Sends a token, and returns the reply's error code and body.
 fn send(rig: &mut Rig, conn: ConnId, token: &[u8]) -> (i32, Vec<u8>) {
-    rig.send(conn, &request(9, OpCode::Sasl, |w| w.buffer(Some(token))));
-    let output = rig.output(conn);
+    let output = rig.exchange(conn, &request(9, OpCode::Sasl, |w| w.buffer(Some(token))));
     let [frame] = &frames(&output)[..] else { panic!("one answer") };
     assert_eq!((frame.xid, frame.zxid), (9, 0));
     (frame.error, frame.body.clone())
@@ -39,8 +38,7 @@ fn log_in(rig: &mut Rig, conn: ConnId, user: (&str, &str)) -> ((i32, Vec<u8>), R
 }
 
 pub(super) fn identities(rig: &mut Rig, conn: ConnId) -> Vec<String> {
-    rig.send(conn, &request(4, OpCode::WhoAmI, |_| {}));
-    let output = rig.output(conn);
+    let output = rig.exchange(conn, &request(4, OpCode::WhoAmI, |_| {}));
     let body = &frames(&output)[0].body;
     let mut reader = Reader::new(body);
     let count = reader.i32().unwrap();

@@ -65,13 +65,11 @@ fn a_list_that_waits_for_its_names_takes_effect_when_they_are_ready() {
 
 #[test]
 fn a_sliced_list_of_ephemerals_has_only_the_requested_prefix() {
-    let mut rig = Rig::with(|settings| settings.entries_at_once = 4);
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected_with(|settings| settings.entries_at_once = 4);
     let session = rig.shard.clients.conns.get(conn).unwrap().session;
     for number in 0..20 {
         let path = format!("/{}{number:02}", if number % 2 == 0 { "a" } else { "b" });
-        let entry = rig.entry(session, &create_with(&path, b"", &open_acl(), true), None);
-        rig.deliver(vec![entry]);
+        rig.commit_as(session, &create_with(&path, b"", &open_acl(), true), None);
     }
     rig.send(conn, &request(1, OpCode::GetEphemerals, |w| w.string("/a")));
     let frames = frames(&rig.output(conn));

@@ -100,8 +100,7 @@ fn restore(count: usize) -> Vec<u8> {
 
 #[test]
 fn no_commit_can_come_between_a_few_restored_watches() {
-    let mut rig = Rig::with(|it| (it.turn_nanos, it.visit_nanos) = (100, 10_000));
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected_with(|it| (it.turn_nanos, it.visit_nanos) = (100, 10_000));
     rig.shard.on_bytes(conn, &restore(100), rig.now, &mut rig.out);
     let turns = changes_of(&mut rig, 0, |rig| rig.shard.clients.watches.watch_count());
     assert_eq!(turns.into_iter().max(), Some(100));

@@ -14,8 +14,7 @@ fn events(rig: &mut Rig, conn: ConnId) -> Vec<(i32, String)> {
 #[test]
 fn an_event_is_byte_for_byte_zookeepers() {
     let (mut rig, conn) = Rig::connected();
-    rig.send(conn, &exists(1, "/a", true));
-    rig.output(conn);
+    rig.exchange(conn, &exists(1, "/a", true));
     rig.commit(&create("/a", b""));
     let expected = [
         &[0, 0, 0, 30, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0][..],
@@ -54,8 +53,7 @@ fn a_watcher_without_read_permission_gets_no_event_and_loses_its_watch() {
     let (unauthorized, authorized) = (rig.connect(), rig.connect());
     rig.send(authorized, &auth("digest", "user:pass"));
     for conn in [unauthorized, authorized] {
-        rig.send(conn, &exists(1, "/s", true));
-        rig.output(conn);
+        rig.exchange(conn, &exists(1, "/s", true));
     }
     let secret = [Acl { perms: Perms::READ, id: Id::new("digest", "user:smGaoVKd/cQkjm7b88GyorAUz20=") }];
     rig.commit(&create_with("/s", b"", &secret, false));
@@ -95,8 +93,7 @@ fn a_reconnecting_client_catches_up_before_its_reply() {
             list.iter().for_each(|path| w.string(path));
         }
     });
-    rig.send(conn, &bytes);
-    let output = rig.output(conn);
+    let output = rig.exchange(conn, &bytes);
     let all = frames(&output);
     assert_eq!(all.last().map(|frame| (frame.xid, frame.error)), Some((-8, 0)));
     let events: Vec<(i32, String)> = all[..all.len() - 1].iter().map(Frame::event).collect();
@@ -122,8 +119,7 @@ fn watches_can_be_looked_for_and_removed() {
         );
         frames(&rig.output(conn))[0].error
     };
-    rig.send(conn, &[add_watch(1, "/a", 0), exists(2, "/a", true)].concat());
-    rig.output(conn);
+    rig.exchange(conn, &[add_watch(1, "/a", 0), exists(2, "/a", true)].concat());
     assert_eq!(ask(&mut rig, OpCode::CheckWatches, "/a", 4), 0);
     assert_eq!(ask(&mut rig, OpCode::CheckWatches, "/a", 1), -121);
     assert_eq!(ask(&mut rig, OpCode::CheckWatches, "/a", 6), -5);
@@ -138,8 +134,7 @@ fn watches_can_be_looked_for_and_removed() {
 #[test]
 fn watches_end_with_their_connection() {
     let (mut rig, conn) = Rig::connected();
-    rig.send(conn, &[add_watch(1, "/", 1), exists(2, "/a", true)].concat());
-    rig.output(conn);
+    rig.exchange(conn, &[add_watch(1, "/", 1), exists(2, "/a", true)].concat());
     rig.shard.on_hangup(conn, &mut rig.out);
     assert!(rig.shard.clients.watches.is_empty());
     let next = rig.connect();
@@ -149,18 +144,14 @@ fn watches_end_with_their_connection() {
 
 #[test]
 fn a_closed_session_is_told_once_per_ephemeral() {
-    let mut rig = Rig::new();
-    let watcher = rig.connect();
+    let (mut rig, watcher) = Rig::connected();
     let owner = SessionId(0x55);
     for path in ["/e1", "/e2"] {
-        let entry = rig.entry(owner, &create_with(path, b"", &ringkeeper_wire::base::open_acl(), true), None);
-        rig.deliver(vec![entry]);
+        rig.commit_as(owner, &create_with(path, b"", &ringkeeper_wire::base::open_acl(), true), None);
     }
-    rig.send(watcher, &[exists(1, "/e1", true), exists(2, "/e2", true), children(3, "/", true)].concat());
-    rig.output(watcher);
+    rig.exchange(watcher, &[exists(1, "/e1", true), exists(2, "/e2", true), children(3, "/", true)].concat());
     let close = ringkeeper_wire::codec::txn::Txn::CloseSession { ephemerals: Some(vec!["/e1".into(), "/e2".into()]) };
-    let entry = rig.entry(owner, &close, None);
-    rig.deliver(vec![entry]);
+    rig.commit_as(owner, &close, None);
     assert_eq!(events(&mut rig, watcher), [(2, "/e1".to_owned()), (4, "/".to_owned()), (2, "/e2".to_owned())]);
 }
 
@@ -170,8 +161,7 @@ fn a_thousand_watchers_are_told_with_one_encoding() {
     rig.commit(&create("/hot", b""));
     let conns: Vec<_> = (0..1000).map(|_| rig.connect()).collect();
     for conn in &conns {
-        rig.send(*conn, &get_data(1, "/hot", true));
-        rig.output(*conn);
+        rig.exchange(*conn, &get_data(1, "/hot", true));
     }
     rig.out.dirty.clear();
     rig.commit(&set_data("/hot", b"1", 1));
@@ -187,8 +177,7 @@ pub(super) fn fan_out(rig: &mut Rig, count: usize) -> Vec<ConnId> {
     rig.commit(&create("/p", b""));
     let watchers: Vec<_> = (0..count).map(|_| rig.connect()).collect();
     for (number, conn) in watchers.iter().enumerate() {
-        rig.send(*conn, &add_watch(1, "/p", i32::from(number % 2 == 0)));
-        rig.output(*conn);
+        rig.exchange(*conn, &add_watch(1, "/p", i32::from(number % 2 == 0)));
     }
     let entries = (0..count).map(|number| rig.entry(SessionId(0x77), &create(&format!("/p/{number}"), b""), None));
     let batch = ToShard::Batch(entries.collect());

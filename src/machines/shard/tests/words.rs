@@ -17,8 +17,7 @@ fn ask(rig: &mut Rig, word: &[u8]) -> String {
         log_dir_size_bytes: 9,
         ..HostFacts::default()
     });
-    let conn = rig.accept();
-    rig.send(conn, word);
+    let conn = rig.accept_with(word);
     play(rig, &mut survey);
     let text = String::from_utf8(rig.output(conn)).unwrap();
     assert!(rig.is_closed(conn));
@@ -55,8 +54,7 @@ fn play(rig: &mut Rig, survey: &mut Survey) {
 
 fn with_watch(rig: &mut Rig) -> ConnId {
     let conn = rig.connect();
-    rig.send(conn, &[exists(1, "/w", true), children(2, "/", true)].concat());
-    rig.output(conn);
+    rig.exchange(conn, &[exists(1, "/w", true), children(2, "/", true)].concat());
     conn
 }
 
@@ -114,8 +112,7 @@ fn words_must_be_whitelisted_and_come_first() {
     let interrupt = [0xff, 0xf4, 0xff, 0xfd];
     assert_eq!(ask(&mut rig, &interrupt), "telnet close is not executed because it is not in the whitelist.\n");
     let mut open = Rig::new();
-    let conn = open.accept();
-    open.send(conn, &interrupt);
+    let conn = open.accept_with(&interrupt);
     assert!(open.is_closed(conn) && open.output(conn).is_empty());
     let live = open.connect();
     open.send(live, b"ruok");
@@ -205,8 +202,7 @@ fn dump_lists_the_ephemerals_of_one_moment() {
     for number in 0..100 {
         let path = format!("/{number}");
         let acl = [Acl { perms: Perms::ALL, id: Id::new("world", "anyone") }];
-        let entry = rig.entry(owners[number % 2], &create_with(&path, b"", &acl, true), None);
-        rig.deliver(vec![entry]);
+        rig.commit_as(owners[number % 2], &create_with(&path, b"", &acl, true), None);
         expected[number % 2].1.push(path.into());
     }
     expected.iter_mut().for_each(|(_, paths)| paths.sort_unstable());

@@ -68,11 +68,9 @@ fn requests_are_answered_in_the_order_they_came() {
 fn an_event_comes_before_the_reply_to_the_write_that_caused_it() {
     let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/a", b"0"));
-    rig.send(conn, &get_data(1, "/a", true));
-    rig.output(conn);
+    rig.exchange(conn, &get_data(1, "/a", true));
     rig.send(conn, &delete_request(2, "/a"));
-    let entry = rig.entry(SessionId(9), &delete("/a"), Some((conn, ok(2))));
-    rig.deliver(vec![entry]);
+    rig.commit_as(SessionId(9), &delete("/a"), Some((conn, ok(2))));
     let output = rig.output(conn);
     assert_eq!(heads(&output), [(-1, 0), (2, 0)]);
     assert_eq!(frames(&output)[0].event(), (2, "/a".to_owned()));
