@@ -1,8 +1,8 @@
 //! Tests Apache's snapshot format: round trips in pieces of any size, and the refusal of malformed input.
 
-use ringkeeper_wire::base::{Acl, AclList, Id, SessionId, WallMs, Xid};
+use ringkeeper_wire::base::{Acl, AclList, Id, SessionId, WallMs};
 use ringkeeper_wire::codec::hex;
-use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
 use super::*;
 use crate::tree::{AclId, CONTAINER_OWNER, Meta, SnapshotNode, Tree, TreeRules, Znode};
@@ -31,11 +31,6 @@ fn by_hand(sessions: &[(SessionId, i32)], acls: &[(AclId, &AclList)], nodes: &[S
     bytes
 }
 
-fn run(tree: &mut Tree, zxid: i64, txn: &Txn<'_>) {
-    let header = TxnHeader { session: SessionId(7), cxid: Xid(1), zxid: Zxid(zxid), time: WallMs(zxid) };
-    tree.apply(&header, txn, &mut Default::default()).expect("a transaction that fits");
-}
-
 fn create<'a>(path: &'a str, data: Option<&'a [u8]>, kind: CreateKind, acl: &'a [Acl]) -> Txn<'a> {
     Txn::Create { kind, path: path.into(), data: data.map(Into::into), acl: acl.into(), parent_cversion: -1 }
 }
@@ -47,16 +42,16 @@ fn grown() -> Tree {
     let open = ringkeeper_wire::base::open_acl();
     let secret = [Acl { perms: 3, id: Id::new("digest", "u:\u{1f600}") }, Acl { perms: 1, id: Id::new("ip", "") }];
     for (zxid, name) in (1..).zip(["/gone1", "/gone2", "/gone3"]) {
-        run(&mut tree, zxid, &create(name, None, PERSISTENT, &open));
+        tree.commit(zxid, &create(name, None, PERSISTENT, &open));
     }
-    run(&mut tree, 4, &create("/parent", Some(b""), PERSISTENT, &secret));
+    tree.commit(4, &create("/parent", Some(b""), PERSISTENT, &secret));
     for (zxid, name) in (5..).zip(["/gone1", "/gone2", "/gone3"]) {
-        run(&mut tree, zxid, &Txn::Delete { path: name.into(), container: false });
+        tree.commit(zxid, &Txn::Delete { path: name.into(), container: false });
     }
-    run(&mut tree, 8, &create("/parent/child", Some(b"data"), PERSISTENT, &open));
-    run(&mut tree, 9, &create("/parent/child/e", None, EPHEMERAL, &secret));
-    run(&mut tree, 10, &create("/\u{e9}\u{1f600}", Some(&[0; 100]), PERSISTENT, &open));
-    run(&mut tree, 11, &Txn::SetData { path: "/parent".into(), data: Some(b"x"[..].into()), version: 5 });
+    tree.commit(8, &create("/parent/child", Some(b"data"), PERSISTENT, &open));
+    tree.commit(9, &create("/parent/child/e", None, EPHEMERAL, &secret));
+    tree.commit(10, &create("/\u{e9}\u{1f600}", Some(&[0; 100]), PERSISTENT, &open));
+    tree.commit(11, &Txn::SetData { path: "/parent".into(), data: Some(b"x"[..].into()), version: 5 });
     tree
 }
 
@@ -173,14 +168,14 @@ fn chunks_are_of_a_size_and_all_of_one_moment() {
     let mut tree = Tree::new(rules());
     let open = ringkeeper_wire::base::open_acl();
     for zxid in 1..=20 {
-        run(&mut tree, zxid, &create(&format!("/n{zxid}"), Some(&[7; 100_000]), PERSISTENT, &open));
+        tree.commit(zxid, &create(&format!("/n{zxid}"), Some(&[7; 100_000]), PERSISTENT, &open));
     }
     let digest = tree.digest();
     let mut chunks = StreamChunks::new(&tree, SESSIONS.into_iter());
     let first = chunks.next().unwrap();
     // Changes of the tree while it is sent do no harm.
-    run(&mut tree, 21, &Txn::Delete { path: "/n20".into(), container: false });
-    run(&mut tree, 22, &Txn::SetData { path: "/n19".into(), data: None, version: 1 });
+    tree.commit(21, &Txn::Delete { path: "/n20".into(), container: false });
+    tree.commit(22, &Txn::SetData { path: "/n19".into(), data: None, version: 1 });
     let rest: Vec<_> = chunks.collect();
     assert!(rest.iter().chain([&first]).all(|chunk| chunk.len() < 400_000) && rest.len() >= 6);
     let bytes: Vec<u8> = [first].into_iter().chain(rest).flatten().collect();
@@ -193,7 +188,7 @@ fn chunks_are_of_a_size_and_all_of_one_moment() {
 fn a_large_znode_may_come_byte_by_byte() {
     let mut tree = Tree::new(rules());
     let open = ringkeeper_wire::base::open_acl();
-    run(&mut tree, 1, &create("/large", Some(&vec![1; MAX]), PERSISTENT, &open));
+    tree.commit(1, &create("/large", Some(&vec![1; MAX]), PERSISTENT, &open));
     let bytes = stream(&tree);
     let loaded = load_in(&bytes, 1).unwrap();
     assert_eq!(loaded.tree.get("/large").unwrap().data().map(<[u8]>::len), Some(MAX));

@@ -2,16 +2,16 @@
 
 use std::borrow::Cow;
 
-use ringkeeper_wire::base::{Acl, Id, SessionId, WallMs, Xid};
-use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+use ringkeeper_wire::base::{Acl, Id, SessionId, WallMs};
+use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
 use super::*;
 use crate::journal::SegmentId;
 use crate::tree::{Tree, TreeRules};
 
-fn grow(tree: &mut Tree, count: i64, data: impl Fn(i64) -> Option<Vec<u8>>) {
+fn grown(count: i64, data: impl Fn(i64) -> Option<Vec<u8>>) -> Tree {
+    let mut tree = Tree::new(rules());
     for number in 1..=count {
-        let header = TxnHeader { session: SessionId(7), cxid: Xid(1), zxid: Zxid(number), time: WallMs(number) };
         let secret = [Acl { perms: 3, id: Id::new("digest", "u:\u{1f600}") }];
         let open = ringkeeper_wire::base::open_acl();
         let txn = Txn::Create {
@@ -21,8 +21,9 @@ fn grow(tree: &mut Tree, count: i64, data: impl Fn(i64) -> Option<Vec<u8>>) {
             acl: Cow::Borrowed(if number % 3 == 0 { &secret[..] } else { &open[..] }),
             parent_cversion: number as i32,
         };
-        tree.apply(&header, &txn, &mut Default::default()).expect("a create that fits");
+        tree.commit(number, &txn);
     }
+    tree
 }
 
 const SESSIONS: [(SessionId, i32); 2] = [(SessionId(7), 30_000), (SessionId(-3), 4_000)];
@@ -55,8 +56,7 @@ fn rules() -> TreeRules {
 
 #[test]
 fn what_was_written_is_loaded() {
-    let mut tree = Tree::new(rules());
-    grow(&mut tree, 40, |number| match number % 4 {
+    let mut tree = grown(40, |number| match number % 4 {
         0 => None,
         1 => Some(vec![]),
         2 => Some(vec![number as u8; 300_000]),
@@ -83,8 +83,7 @@ fn what_was_written_is_loaded() {
 
 #[test]
 fn every_truncation_and_every_flipped_byte_is_refused() {
-    let mut tree = Tree::new(rules());
-    grow(&mut tree, 6, |number| Some(vec![number as u8; 20]));
+    let mut tree = grown(6, |number| Some(vec![number as u8; 20]));
     let file = write(&mut tree);
     assert!(load(&file[..], rules(), 0).is_ok());
     for end in 0..file.len() {
@@ -102,12 +101,10 @@ fn every_truncation_and_every_flipped_byte_is_refused() {
 
 #[test]
 fn chunks_of_two_snapshots_do_not_mix() {
-    let mut tree = Tree::new(rules());
-    grow(&mut tree, 6, |number| Some(vec![number as u8; 20]));
+    let mut tree = grown(6, |number| Some(vec![number as u8; 20]));
     let one = write(&mut tree);
-    let header = TxnHeader { session: SessionId(7), cxid: Xid(1), zxid: Zxid(41), time: WallMs(50) };
     let txn = Txn::SetData { path: Cow::Borrowed("/n1"), data: Some(Cow::Borrowed(&[9; 20])), version: 1 };
-    tree.apply(&header, &txn, &mut Default::default()).unwrap();
+    tree.commit(41, &txn);
     let two = write(&mut tree);
     assert_eq!(one.len(), two.len());
     let mixed = [&one[..88], &two[88..]].concat();
@@ -126,8 +123,7 @@ fn names_of_files_go_both_ways() {
 /// added fields, and all checksums are computed again.
 #[test]
 fn the_first_format_is_still_read() {
-    let mut tree = Tree::new(rules());
-    grow(&mut tree, 6, |number| Some(vec![number as u8; 20]));
+    let mut tree = grown(6, |number| Some(vec![number as u8; 20]));
     let file = write(&mut tree);
     let put = |bytes: &mut [u8], at: usize, word: u32| bytes[at..at + 4].copy_from_slice(&word.to_le_bytes());
     let mut old = [&file[..64], &file[80..]].concat();

@@ -261,6 +261,16 @@ mod tests {
 
     const OWNER: SessionId = SessionId(0x1000_abcd_1234_0000);
 
+    impl Tree {
+        /// For the tests of the whole crate: applies a transaction of session 7, which must succeed.
+        pub(crate) fn commit(&mut self, zxid: i64, txn: &Txn<'_>) -> Changes {
+            let header = TxnHeader { session: SessionId(7), cxid: Xid(1), zxid: Zxid(zxid), time: WallMs(zxid) };
+            let mut changes = Changes::new();
+            self.apply(&header, txn, &mut changes).unwrap();
+            changes
+        }
+    }
+
     fn at(zxid: i64) -> TxnHeader {
         TxnHeader { session: OWNER, cxid: Xid(0), zxid: Zxid(zxid), time: WallMs(1000 + zxid) }
     }

@@ -249,8 +249,7 @@ impl Tree {
 
 #[cfg(test)]
 mod tests {
-    use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
-    use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+    use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
     use super::*;
     use crate::tree::TreeRules;
@@ -267,11 +266,7 @@ mod tests {
 
         fn run(&mut self, txn: &Txn<'_>) -> Changes {
             self.zxid += 1;
-            let header =
-                TxnHeader { session: SessionId(1), cxid: Xid(0), zxid: Zxid(self.zxid), time: WallMs(self.zxid) };
-            let mut changes = Changes::new();
-            self.tree.apply(&header, txn, &mut changes).unwrap();
-            changes
+            self.tree.commit(self.zxid, txn)
         }
 
         fn put(&mut self, path: &str, data: &str) -> Changes {

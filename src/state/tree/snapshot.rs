@@ -139,15 +139,10 @@ impl TreeImage {
 
 #[cfg(test)]
 mod tests {
-    use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
-    use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+    use ringkeeper_wire::base::Zxid;
+    use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
     use crate::tree::{Tree, TreeRules};
-
-    fn run(tree: &mut Tree, zxid: i64, txn: &Txn<'_>) {
-        let header = TxnHeader { session: SessionId(1), cxid: Xid(0), zxid: Zxid(zxid), time: WallMs(zxid) };
-        tree.apply(&header, txn, &mut Default::default()).unwrap();
-    }
 
     fn create(path: &str) -> Txn<'_> {
         let kind = CreateKind::Plain { two: false, ephemeral: false };
@@ -158,9 +153,9 @@ mod tests {
     fn places_freed_reused_and_new_show_what_they_held_when_the_snapshot_began() {
         let mut tree = Tree::new(TreeRules::default());
         for (zxid, path) in [(1, "/a"), (2, "/b"), (3, "/gone")] {
-            run(&mut tree, zxid, &create(path));
+            tree.commit(zxid, &create(path));
         }
-        run(&mut tree, 4, &Txn::Delete { path: "/gone".into(), container: false });
+        tree.commit(4, &Txn::Delete { path: "/gone".into(), container: false });
         tree.snapshot_begin();
         let mut seen = Vec::new();
         assert!(tree.snapshot_next(1, &mut |node| seen.push((
@@ -169,11 +164,11 @@ mod tests {
             node.cversion
         ))));
         // Reuse the slot of /b, fill the free slot, and put /new in a new slot. Each step also changes the root.
-        run(&mut tree, 5, &Txn::Delete { path: "/b".into(), container: false });
-        run(&mut tree, 6, &create("/reuser"));
-        run(&mut tree, 7, &create("/filler"));
-        run(&mut tree, 8, &create("/new"));
-        run(&mut tree, 9, &Txn::SetData { path: "/a".into(), data: None, version: 1 });
+        tree.commit(5, &Txn::Delete { path: "/b".into(), container: false });
+        tree.commit(6, &create("/reuser"));
+        tree.commit(7, &create("/filler"));
+        tree.commit(8, &create("/new"));
+        tree.commit(9, &Txn::SetData { path: "/a".into(), data: None, version: 1 });
         let mut data = Vec::new();
         while tree.snapshot_next(2, &mut |node| {
             seen.push((node.znode.path().to_string(), node.pzxid, node.cversion));

@@ -434,8 +434,7 @@ impl<'a> Node<'a> {
 
 #[cfg(test)]
 mod tests {
-    use ringkeeper_wire::base::{WallMs, Xid};
-    use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+    use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
     use super::*;
 
@@ -475,10 +474,9 @@ mod tests {
     fn any_bytes_may_be_prefetched() {
         let mut tree = Tree::new(TreeRules::default());
         tree.prefetch([&b""[..], b"/", b"/a", &[0xff; 3000]].into_iter());
-        let header = TxnHeader { session: SessionId(1), cxid: Xid(0), zxid: Zxid(1), time: WallMs(1) };
         let kind = CreateKind::Plain { two: false, ephemeral: false };
         let txn = Txn::Create { kind, path: "/a".into(), data: None, acl: vec![].into(), parent_cversion: 1 };
-        tree.apply(&header, &txn, &mut Default::default()).unwrap();
+        tree.commit(1, &txn);
         let digest = tree.digest();
         tree.prefetch([&b"/a"[..], b"/b", b"/a"].into_iter());
         assert_eq!(tree.digest(), digest);

@@ -17,16 +17,16 @@ const NO_AUTH: i32 = -102;
 const NODE_EXISTS: i32 = -110;
 const CLOSED: &str = "/apps/own/closed";
 
+fn load(rig: &mut Rig, rules: AccessRules, mode: AccessMode) {
+    rig.shard.load_access_rules([Some(Arc::new(rules)), None], mode, rig.now);
+}
+
 fn set_mode(rig: &mut Rig, mode: AccessMode) {
     let id = digest_id(DigestAlg::Sha1, b"app:right");
     let users = [("app".to_owned(), id["app:".len()..].to_owned())];
     let own = vec![Acl { perms: Perms::ALL, id: Id::new("digest", &id) }];
     let subtrees = [("/".to_owned(), Vec::new()), ("/apps/own".to_owned(), own), (CLOSED.to_owned(), Vec::new())];
-    rig.shard.load_access_rules(
-        [Some(Arc::new(AccessRules::new(Some(users.into()), subtrees.into()))), None],
-        mode,
-        rig.now,
-    );
+    load(rig, AccessRules::new(Some(users.into()), subtrees.into()), mode);
 }
 
 /// With a client that owns `/apps/own`, except for [`CLOSED`].
@@ -228,7 +228,7 @@ fn report_mode_records_a_plain_read_without_a_checked_login_and_a_hash_that_woul
     rig.commit(&create_with("/a", b"", &acl, false));
     let readable = vec![Acl { perms: Perms::READ, ..OPEN_ACL[0].clone() }];
     let rules = AccessRules::new(Some([].into()), [("/".to_owned(), readable)].into());
-    rig.shard.load_access_rules([Some(Arc::new(rules)), None], AccessMode::Report, rig.now);
+    load(&mut rig, rules, AccessMode::Report);
     let conn = rig.connect();
     let requests = [auth("digest", "y:y"), get_data(1, "/", false), single(OpCode::GetAcl.code(), "/a")];
     assert_eq!(errors(&mut rig, conn, &requests.concat()), [0, 0, 0]);
@@ -252,11 +252,7 @@ fn on_the_way_to_its_subtree_a_client_gets_the_harmless_answers_and_nothing_else
     let own = vec![Acl { perms: Perms::ALL, id: Id::new("digest", &digest_id(DigestAlg::Sha1, b"app:right")) }];
     let subtrees =
         [("/", Vec::new()), ("/apps/own", own.clone()), ("/missing/own", own)].map(|(it, rule)| (it.to_owned(), rule));
-    rig.shard.load_access_rules(
-        [Some(Arc::new(AccessRules::new(None, subtrees.into()))), None],
-        AccessMode::Enforce,
-        rig.now,
-    );
+    load(&mut rig, AccessRules::new(None, subtrees.into()), AccessMode::Enforce);
     let stranger = rig.connect();
     for (op, existing, missing) in [
         (OpCode::Exists, 0, no_node),

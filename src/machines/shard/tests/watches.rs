@@ -110,14 +110,11 @@ fn a_reconnecting_client_catches_up_before_its_reply() {
 fn watches_can_be_looked_for_and_removed() {
     let (mut rig, conn) = Rig::connected();
     let ask = |rig: &mut Rig, op: OpCode, path: &str, kind: i32| {
-        rig.send(
-            conn,
-            &request(1, op, |w| {
-                w.string(path);
-                w.i32(kind);
-            }),
-        );
-        frames(&rig.output(conn))[0].error
+        let asked = request(1, op, |w| {
+            w.string(path);
+            w.i32(kind);
+        });
+        frames(&rig.exchange(conn, &asked))[0].error
     };
     rig.exchange(conn, &[add_watch(1, "/a", 0), exists(2, "/a", true)].concat());
     assert_eq!(ask(&mut rig, OpCode::CheckWatches, "/a", 4), 0);
