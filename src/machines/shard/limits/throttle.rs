@@ -100,14 +100,12 @@ impl TokenBucket {
             self.refilled_at = now;
         }
         self.update_drop_probability(now);
-        if self.drop_probability > 0.0 && self.random_fraction() < self.drop_probability {
-            return (false, (self.size - self.tokens) as u64);
+        let is_dropped = self.drop_probability > 0.0 && self.random_fraction() < self.drop_probability;
+        let is_admitted = !is_dropped && self.tokens >= cost;
+        if is_admitted {
+            self.tokens -= cost;
         }
-        if self.tokens < cost {
-            return (false, (self.size - self.tokens) as u64);
-        }
-        self.tokens -= cost;
-        (true, (self.size - self.tokens) as u64)
+        (is_admitted, (self.size - self.tokens) as u64)
     }
 
     /// The gauge connection_drop_probability.
