@@ -121,9 +121,7 @@ impl Sampler {
             self.timed.clear();
         }
     }
-}
 
-impl Sampler {
     pub(crate) fn start(&mut self) {
         self.strides = [Stride { since_sample: 0, length: 1, recent: 0 }; _];
         self.unsent.reserve(UNSENT_MAX);

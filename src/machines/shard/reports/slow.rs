@@ -151,9 +151,7 @@ impl SlowReplies {
             out.mail.push(ToReplica::Slow(std::mem::take(&mut self.slow)));
         }
     }
-}
 
-impl SlowReplies {
     /// Adds the request to the next report, if it was slow and the report is not full.
     fn record_if_slow(&mut self, request: SlowRequestFacts, slow_ms: u64) {
         if request.sent.millis_since(request.arrived) >= slow_ms && self.slow.len() < limits::SLOW_REQUESTS {
