@@ -17,16 +17,16 @@ const NO_AUTH: i32 = -102;
 const NODE_EXISTS: i32 = -110;
 const CLOSED: &str = "/apps/own/closed";
 
+fn load(rig: &mut Rig, rules: AccessRules, mode: AccessMode) {
+    rig.shard.load_access_rules([Some(Arc::new(rules)), None], mode, rig.now);
+}
+
 fn set_mode(rig: &mut Rig, mode: AccessMode) {
     let id = digest_id(DigestAlg::Sha1, b"app:right");
     let users = [("app".to_owned(), id["app:".len()..].to_owned())];
     let own = vec![Acl { perms: Perms::ALL, id: Id::new("digest", &id) }];
     let subtrees = [("/".to_owned(), Vec::new()), ("/apps/own".to_owned(), own), (CLOSED.to_owned(), Vec::new())];
-    rig.shard.load_access_rules(
-        [Some(Arc::new(AccessRules::new(Some(users.into()), subtrees.into()))), None],
-        mode,
-        rig.now,
-    );
+    load(rig, AccessRules::new(Some(users.into()), subtrees.into()), mode);
 }
 
 /// With a client that owns `/apps/own`, except for [`CLOSED`].
@@ -42,8 +42,7 @@ fn rig(mode: AccessMode) -> (Rig, ConnId) {
 }
 
 fn errors(rig: &mut Rig, conn: ConnId, requests: &[u8]) -> Vec<i32> {
-    rig.send(conn, requests);
-    heads(&rig.output(conn)).into_iter().map(|(_, error)| error).collect()
+    heads(&rig.exchange(conn, requests)).into_iter().map(|(_, error)| error).collect()
 }
 
 /// The request body for operation `code` on `path`. A new operation does not compile until it is listed here.
@@ -138,8 +137,7 @@ fn every_operation_is_refused_or_in_report_mode_only_recorded() {
 fn no_read_shows_a_nested_subtree() {
     for (code, path) in codes().flat_map(|code| [(code, CLOSED), (code, "/apps/own")]) {
         let (mut rig, conn) = rig(AccessMode::Enforce);
-        rig.send(conn, &[multi(OpCode::MultiRead, &[(code, path)]), single(code, path)].concat());
-        let output = rig.output(conn);
+        let output = rig.exchange(conn, &[multi(OpCode::MultiRead, &[(code, path)]), single(code, path)].concat());
         assert!(!output.is_empty() && !output.windows(6).any(|it| it == b"secret"), "{code} {path}");
     }
     let (mut rig, conn) = rig(AccessMode::Enforce);
@@ -185,11 +183,7 @@ fn an_existing_parent_can_be_checked_but_never_created() {
 #[test]
 fn a_reload_applies_to_existing_and_restored_watches() {
     let (mut rig, conn) = rig(AccessMode::Report);
-    let watch = request(1, OpCode::AddWatch, |w| {
-        w.string("/");
-        w.i32(1);
-    });
-    assert_eq!(errors(&mut rig, conn, &watch), [0]);
+    assert_eq!(errors(&mut rig, conn, &add_watch(1, "/", 1)), [0]);
     let restore = request(2, OpCode::SetWatches, |w| {
         w.i64(0);
         w.i32(1);
@@ -234,7 +228,7 @@ fn report_mode_records_a_plain_read_without_a_checked_login_and_a_hash_that_woul
     rig.commit(&create_with("/a", b"", &acl, false));
     let readable = vec![Acl { perms: Perms::READ, ..OPEN_ACL[0].clone() }];
     let rules = AccessRules::new(Some([].into()), [("/".to_owned(), readable)].into());
-    rig.shard.load_access_rules([Some(Arc::new(rules)), None], AccessMode::Report, rig.now);
+    load(&mut rig, rules, AccessMode::Report);
     let conn = rig.connect();
     let requests = [auth("digest", "y:y"), get_data(1, "/", false), single(OpCode::GetAcl.code(), "/a")];
     assert_eq!(errors(&mut rig, conn, &requests.concat()), [0, 0, 0]);
@@ -258,11 +252,7 @@ fn on_the_way_to_its_subtree_a_client_gets_the_harmless_answers_and_nothing_else
     let own = vec![Acl { perms: Perms::ALL, id: Id::new("digest", &digest_id(DigestAlg::Sha1, b"app:right")) }];
     let subtrees =
         [("/", Vec::new()), ("/apps/own", own.clone()), ("/missing/own", own)].map(|(it, rule)| (it.to_owned(), rule));
-    rig.shard.load_access_rules(
-        [Some(Arc::new(AccessRules::new(None, subtrees.into()))), None],
-        AccessMode::Enforce,
-        rig.now,
-    );
+    load(&mut rig, AccessRules::new(None, subtrees.into()), AccessMode::Enforce);
     let stranger = rig.connect();
     for (op, existing, missing) in [
         (OpCode::Exists, 0, no_node),
@@ -318,8 +308,7 @@ fn a_resumed_sessions_login_counts_for_the_requests_that_it_follows() {
     ] {
         let (mut rig, _) = rig(AccessMode::Enforce);
         rig.shard.settings.accepts_late_logins = true;
-        let conn = rig.accept();
-        rig.send(conn, &renewal(ringkeeper_wire::base::SessionId(77)));
+        let conn = rig.accept_with(&renewal(ringkeeper_wire::base::SessionId(77)));
         rig.grant(conn);
         rig.output(conn);
         let (mut requests, mut found) = ([read(1), read(2)].concat(), Vec::new());

@@ -13,8 +13,7 @@ fn a_client_that_does_not_read_its_replies_gets_no_more() {
     let (mut rig, conn) = Rig::connected();
     rig.commit(&create("/big", &vec![b'x'; 400_000]));
     let reads: Vec<u8> = (1..=10).flat_map(|xid| get_data(xid, "/big", false)).collect();
-    rig.send(conn, &reads);
-    let first = rig.output(conn);
+    let first = rig.exchange(conn, &reads);
     assert_eq!(frames(&first).len(), 3, "serving stops at the first reply beyond the mark");
     rig.out.resume.clear();
     let mut seen = 3;
@@ -47,13 +46,7 @@ fn an_idle_connection_gives_its_buffers_back_and_loses_no_request() {
 #[test]
 fn events_nobody_reads_end_the_connection() {
     let (mut rig, conn) = Rig::connected();
-    rig.send(
-        conn,
-        &request(1, OpCode::AddWatch, |w| {
-            w.string("/");
-            w.i32(1);
-        }),
-    );
+    rig.send(conn, &add_watch(1, "/", 1));
     let path = format!("/{}", "p".repeat(1 << 19));
     for _ in 0..limits::CONN_OUTPUT_MAX_BYTES / (1 << 20) {
         rig.commit(&create(&path, b""));
@@ -103,8 +96,7 @@ fn the_queue_behind_a_write_is_bounded() {
 
 #[test]
 fn a_paused_connection_touches_its_session() {
-    let mut rig = Rig::with(|settings| settings.outstanding_max = 1);
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected_with(|settings| settings.outstanding_max = 1);
     let session = rig.shard.clients.conns.get(conn).unwrap().session;
     let writes: Vec<u8> = (1..=5).flat_map(|xid| delete_request(xid, "/a")).collect();
     rig.send(conn, &writes);
@@ -125,8 +117,7 @@ fn silence_ends_connections() {
     let (silent, talking, nobody) = (rig.connect(), rig.connect(), rig.accept());
     for _ in 0..600 {
         rig.pass_ms(50);
-        rig.send(talking, &ping());
-        rig.output(talking);
+        rig.exchange(talking, &ping());
         rig.tick();
     }
     assert!(rig.is_closed(silent) && rig.is_closed(nobody) && !rig.is_closed(talking));
@@ -155,22 +146,16 @@ fn large_requests_are_gated_by_their_length_word() {
         settings.large_request_bytes = Some(1000);
         settings.large_requests_bytes_max = 2500;
     });
-    let big = |xid| {
-        request(xid, OpCode::SetData, |w| {
-            w.string("/a");
-            w.buffer(Some(&[0; 1500]));
-            w.i32(-1);
-        })
-    };
+    let big = set_data_request(1, "/a", 1500);
     let (first, second) = (rig.connect(), rig.connect());
-    rig.send(first, &big(1));
+    rig.send(first, &big);
     assert_eq!(rig.mail().len(), 1);
-    rig.send(second, &big(1)[..4]);
+    rig.send(second, &big[..4]);
     assert!(rig.is_closed(second));
     rig.answer(first, ok(1));
     let third = rig.connect();
     rig.mail();
-    rig.send(third, &big(1));
+    rig.send(third, &big);
     assert_eq!(rig.mail().len(), 1);
     assert_eq!(rig.shard.counters.metrics.counter(Counter::LargeRequestsRejected), 1);
 }
@@ -199,8 +184,7 @@ fn the_connection_throttle_refuses_handshakes() {
         settings.connection_throttle = ConnectionThrottle { tokens: 1, fill_time_ms: 1000, ..Default::default() };
     });
     rig.connect();
-    let conn = rig.accept();
-    rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
+    let conn = rig.accept_with(&handshake(SessionId::NONE, &[0; 16], 10_000));
     assert!(rig.is_closed(conn) && rig.mail().is_empty());
     assert_eq!(rig.shard.counters.metrics.counter(Counter::ConnectionRejected), 1);
 }
@@ -219,8 +203,7 @@ fn a_blocked_queue_waits_for_its_client_but_never_sees_a_later_write() {
     let served = frames(&rig.output(conn)).len();
     assert_eq!(served, 3, "the write, and reads until more than a mebibyte waits for the client");
     rig.send(conn, &ping());
-    let entry = rig.entry(SessionId(9), &delete("/big"), Some((conn, ok(51))));
-    rig.deliver(vec![entry]);
+    rig.commit_as(SessionId(9), &delete("/big"), Some((conn, ok(51))));
     let mut output = rig.output(conn);
     assert_eq!(heads(&output).last(), Some(&(51, 0)), "what is behind the write waits for the client again");
     rig.shard.on_flushed(conn, rig.now, &mut rig.out);
@@ -251,13 +234,7 @@ fn the_events_of_one_change_stay_within_the_memory_for_clients() {
     let mut rig = Rig::with(|it| it.allowance.memory_bytes = 1 << 20);
     for _ in 0..100 {
         let conn = rig.connect();
-        rig.send(
-            conn,
-            &request(1, OpCode::AddWatch, |w| {
-                w.string("/");
-                w.i32(1);
-            }),
-        );
+        rig.send(conn, &add_watch(1, "/", 1));
     }
     let entry = rig.entry(Default::default(), &create(&format!("/{}", "x".repeat(100_000)), b""), None);
     rig.shard.changes().apply_change(&entry.changes[0], entry.zxid, rig.now, &mut rig.out);

@@ -36,7 +36,11 @@ impl Rig {
 
     /// A new rig, and a connection with a session.
     pub(crate) fn connected() -> (Rig, ConnId) {
-        let mut rig = Rig::new();
+        Rig::connected_with(|_| {})
+    }
+
+    pub(crate) fn connected_with(change: impl FnOnce(&mut Settings)) -> (Rig, ConnId) {
+        let mut rig = Rig::with(change);
         let conn = rig.connect();
         (rig, conn)
     }
@@ -64,6 +68,19 @@ impl Rig {
     pub(crate) fn send(&mut self, conn: ConnId, bytes: &[u8]) {
         self.shard.on_bytes(conn, bytes, self.now, &mut self.out);
         self.end_turn();
+    }
+
+    /// A new connection that has sent `bytes`.
+    pub(crate) fn accept_with(&mut self, bytes: &[u8]) -> ConnId {
+        let conn = self.accept();
+        self.send(conn, bytes);
+        conn
+    }
+
+    /// Sends `bytes`, and takes the connection's output.
+    pub(crate) fn exchange(&mut self, conn: ConnId, bytes: &[u8]) -> Vec<u8> {
+        self.send(conn, bytes);
+        self.output(conn)
     }
 
     /// Ends the turn, and further turns while work is deferred, as the driver does.
@@ -148,7 +165,11 @@ impl Rig {
 
     /// Delivers a transaction of another client.
     pub(crate) fn commit(&mut self, txn: &Txn<'_>) {
-        let entry = self.entry(SessionId(0x77), txn, None);
+        self.commit_as(SessionId(0x77), txn, None);
+    }
+
+    pub(crate) fn commit_as(&mut self, session: SessionId, txn: &Txn<'_>, answer: Option<(ConnId, AnswerKind)>) {
+        let entry = self.entry(session, txn, answer);
         self.deliver(vec![entry]);
     }
 }
@@ -244,6 +265,32 @@ pub(crate) fn delete_request(xid: i32, path: &str) -> Vec<u8> {
     request(xid, OpCode::Delete, |w| {
         w.string(path);
         w.i32(-1);
+    })
+}
+
+pub(crate) fn set_data_request(xid: i32, path: &str, value_bytes: usize) -> Vec<u8> {
+    request(xid, OpCode::SetData, |w| {
+        w.string(path);
+        w.buffer(Some(&vec![0; value_bytes]));
+        w.i32(-1);
+    })
+}
+
+pub(crate) fn add_watch(xid: i32, path: &str, mode: i32) -> Vec<u8> {
+    request(xid, OpCode::AddWatch, |w| {
+        w.string(path);
+        w.i32(mode);
+    })
+}
+
+/// Restores watches on znodes that did not exist at the zxid `seen`.
+pub(crate) fn set_watches(seen: i64, paths: impl ExactSizeIterator<Item = String>) -> Vec<u8> {
+    request(-8, OpCode::SetWatches, |w| {
+        w.i64(seen);
+        w.i32(0);
+        w.i32(paths.len() as i32);
+        paths.for_each(|path| w.string(&path));
+        w.i32(0);
     })
 }
 

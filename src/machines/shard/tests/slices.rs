@@ -65,13 +65,11 @@ fn a_list_that_waits_for_its_names_takes_effect_when_they_are_ready() {
 
 #[test]
 fn a_sliced_list_of_ephemerals_has_only_the_requested_prefix() {
-    let mut rig = Rig::with(|settings| settings.entries_at_once = 4);
-    let conn = rig.connect();
+    let (mut rig, conn) = Rig::connected_with(|settings| settings.entries_at_once = 4);
     let session = rig.shard.clients.conns.get(conn).unwrap().session;
     for number in 0..20 {
         let path = format!("/{}{number:02}", if number % 2 == 0 { "a" } else { "b" });
-        let entry = rig.entry(session, &create_with(&path, b"", &open_acl(), true), None);
-        rig.deliver(vec![entry]);
+        rig.commit_as(session, &create_with(&path, b"", &open_acl(), true), None);
     }
     rig.send(conn, &request(1, OpCode::GetEphemerals, |w| w.string("/a")));
     let frames = frames(&rig.output(conn));
@@ -93,13 +91,7 @@ fn many_watches_are_set_again_in_slices_and_no_change_between_them_is_missed() {
     let mut rig = with_children();
     let (greedy, modest, seen) = (rig.connect(), rig.connect(), rig.zxid);
     let count = 3 * limits::WATCHES_AT_ONCE;
-    let asked = request(-8, OpCode::SetWatches, |w| {
-        w.i64(seen.0);
-        w.i32(0);
-        w.i32(count as i32);
-        (1..=count).for_each(|number| w.string(&format!("/{number}")));
-        w.i32(0);
-    });
+    let asked = set_watches(seen.0, (0..count).map(|at| format!("/{}", at + 1)));
     rig.shard.on_bytes(greedy, &[asked, get_data(2, "/a", false)].concat(), rig.now, &mut rig.out);
     rig.shard.on_bytes(modest, &get_data(1, "/a", false), rig.now, &mut rig.out);
     assert_eq!((heads(&rig.output(greedy)), heads(&rig.output(modest))), (vec![], vec![(1, 0)]));
