@@ -46,6 +46,11 @@ impl VoteText {
         VoteText { list: list.to_owned(), ..VoteText::default() }
     }
 
+    /// The length of the `server.N` lines and the list, which the receiver parses.
+    pub fn parsed_bytes(&self) -> usize {
+        self.stands.iter().chain(&self.invites).chain([&self.list]).map(String::len).sum()
+    }
+
     /// Whether the text is this list, without any comment.
     pub fn is_only(&self, list: &str) -> bool {
         *self == VoteText::of_list(list)

@@ -100,7 +100,7 @@ impl Election {
     /// The sender's view as text, if reconfiguration is enabled and the text differs from ours and is not too long.
     fn differing_view_text<'a>(&self, notification: &'a Notification) -> Option<&'a VoteText> {
         let is_other =
-            |text: &&VoteText| !text.is_only(&self.config) && text.to_string().len() <= 2 * limits::VIEW_BYTES_MAX;
+            |text: &&VoteText| !text.is_only(&self.config) && text.parsed_bytes() <= 2 * limits::VIEW_BYTES_MAX;
         notification.config.as_ref().filter(|_| self.is_reconfig_enabled).filter(is_other)
     }
 
