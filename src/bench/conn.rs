@@ -103,7 +103,7 @@ impl Conn {
         if !is_full {
             self.out.clear();
             self.written = 0;
-        } else if self.written > self.out.len() / 2 {
+        } else if self.in_flight.len() > 1 && self.written > self.out.len() / 2 {
             // The buffer of a socket that is always full would grow without a limit.
             self.out.drain(..std::mem::take(&mut self.written));
         }

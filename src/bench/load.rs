@@ -23,7 +23,7 @@ use super::pauses::Pauses;
 use super::plan::Plan;
 use super::session::Opened;
 use super::tally::{Counted, Tally};
-use super::{Run, endpoint, interrupt, session, system, wire};
+use super::{Run, endpoint, interrupt, session, system};
 use ringkeeper_wire::base::SplitMix64;
 
 /// The benchmark run fails if requests are in flight and no reply arrives for this long.
@@ -164,8 +164,8 @@ fn share_out(sessions: Vec<Opened>, args: &Run, plan: &Plan) -> Result<Vec<(Clie
         states.push(plan.new_conn_state(id as u32));
     }
     let with_loop = |(sessions, states)| {
-        // The error of a multi can be anywhere in its reply.
-        let mut client_loop = ClientLoop::new(sessions, wire::FRAME_BYTES_MAX)?;
+        // Only the body of a failed multi is read, at 13 bytes for each operation. Copying large values would slow the load.
+        let mut client_loop = ClientLoop::new(sessions, 64 << 10)?;
         // No request shall wait for an allocation.
         for conn in &mut client_loop.clients.conns {
             conn.in_flight.reserve_exact(args.outstanding());
