@@ -47,6 +47,7 @@ pub struct MemberReport {
 
 impl MemberReport {
     /// Any program may be at the port. If its answer has another form, the report is empty.
+    /// So a field must keep its type in later releases.
     pub fn of(answer: Value) -> MemberReport {
         serde_json::from_value(answer).unwrap_or_default()
     }

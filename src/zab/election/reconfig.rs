@@ -155,8 +155,8 @@ impl Election {
         }
     }
 
-    /// Encodes this server's current vote, for sending without being asked. A leader uses it to pass the lines of its
-    /// `invited` to the other members.
+    /// Encodes this server's current vote, for sending without being asked. A leader uses it to pass the lines of the
+    /// `invited` voters to the other members.
     pub fn word(&self, invited: &[Member]) -> Bytes {
         let invites = invited.iter().map(Member::to_text).collect();
         self.vote().encode(self.state, VoteText { invites, ..VoteText::of_list(&self.config) })

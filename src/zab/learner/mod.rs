@@ -9,8 +9,8 @@
 //! Between ACKEPOCH and the ACK of NEWLEADER, the learner sends only a notice that NEWLEADER asks for. Before that ACK,
 //! it makes the synchronized transactions durable, and then currentEpoch (ZOOKEEPER-3911, 4643, 4646, 4685).
 //!
-//! A lease is requested and granted with a REVALIDATE for `SessionId::NONE`, whose extra fields are the terms. The
-//! learner sends the leader one summary of its touches. The leader then relays touches to a learner that votes, so that
+//! A lease is requested and granted with a REVALIDATE for `SessionId::NONE`, with `RequestTerms` or `AnswerTerms`.
+//! The learner sends the leader one summary of its touches. The leader then relays touches to a learner that votes, so that
 //! session timeouts survive an election (`sessions/touch_record.rs`).
 //!
 //! In a handover, the leader asks its successor to get ready (PREPARE), sends it each session's location (LOCATIONS),

@@ -95,7 +95,8 @@ impl Core {
         self.sessions.table.contains(session)
     }
 
-    /// For the owners and deadlines of sessions, which follow the ensemble's rules. Opens and closes no session.
+    /// For the owners and deadlines of sessions, which follow the ensemble's rules. Do not open or close a session
+    /// through it, because a truncation could not undo that.
     pub(crate) fn session_table_mut(&mut self) -> &mut SessionTable {
         &mut self.sessions.table
     }
@@ -110,7 +111,7 @@ impl Core {
     }
 }
 
-// The parts that only record. No decision depends on them.
+// Metrics, the log's throttle and the writer notes.
 impl Core {
     #[inline]
     pub(crate) fn count(&mut self, counter: Counter) {

@@ -203,7 +203,7 @@ impl Core {
     }
 }
 
-// Changes to the session table. Each saves what a truncation needs, and counts timeouts on the expiry clock.
+// Changes to the session table. Those of a proposal save what a truncation needs. Timeouts count on the expiry clock.
 impl Core {
     /// Call before an event restarts a timeout. After a stall of this server, the last tick is long ago.
     #[inline]

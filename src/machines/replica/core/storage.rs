@@ -106,7 +106,7 @@ impl Core {
         self.storage.pending_server_list_writes -= 1;
     }
 
-    /// No epoch file is being written. If no list of servers is either, none of these files lacks space any more.
+    /// Ends the shortage of space for small files, unless a list of servers is still being written.
     pub(crate) fn on_epoch_files_written(&mut self) {
         self.storage.snapshots.space.shortage.file &= self.storage.awaits_server_list_write();
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   the replica orders    the reader                         the reader answers
-//!   Read                  checks the range (first pass)    Proven, or Refused: the learner gets a snapshot
+//!   Read                  checks the range (first pass)      Proven, or Refused: the learner gets a snapshot
 //!   ReadOn, repeatedly    encodes packets (second pass)      Chunk, or Broken
 //! ```
 //!

@@ -31,7 +31,7 @@ const ATTEMPT_INTERVAL_MS: u64 = 100;
 const ATTEMPT_BURST: u64 = 20;
 
 pub(crate) struct Voting {
-    /// The identity and key with which votes are marked and signed.
+    /// The identity that is appended to votes, and the key that signs their hosts.
     pub credentials: Credentials,
     /// The state of fast leader election. It outlives roles, and answers other servers' votes meanwhile.
     election: Election,

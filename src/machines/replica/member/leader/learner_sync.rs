@@ -1,7 +1,7 @@
 //! Chooses between DIFF, TRUNC and SNAP for a joining learner, and queues the data. Also keeps the latest transactions
 //! in memory for that purpose.
 //!
-//! A DIFF comes from the latest transactions in memory, or begins with a range, which the driver reads from disk.
+//! A DIFF comes from the latest transactions in memory, or begins with a range of the journal, which the driver reads.
 //! Every role keeps the transactions in memory up to date, because any member may lead next.
 //!
 //! Source: ZK: LearnerHandler.syncFollower.

@@ -51,7 +51,7 @@ pub(crate) struct Membership {
     logged: Option<Arc<View>>,
     /// Set at startup, and never changed.
     foreign_list_version: Option<i64>,
-    /// The invited voters of the last invitation. Cleared `INVITATION_TTL_MS` after `invited_at`.
+    /// The voters of the last invitation. Cleared `INVITATION_TTL_MS` after `invited_at`.
     invited: Vec<ringkeeper_zab::Member>,
     invited_at: Instant,
     /// The one `reconfig` that waits for its invited voters. No later request of its session is ordered before it.
