@@ -143,7 +143,7 @@ fn note_purge_in_failure(failure: &mut Failure) {
 #[cfg(test)]
 mod tests {
     use axum::http::StatusCode;
-    use ringkeeper_history::answers::Stretch;
+    use ringkeeper_history::answers::ZxidSpan;
     use ringkeeper_wire::base::Zxid;
 
     use super::*;
@@ -188,7 +188,7 @@ mod tests {
         let mut known = Known { from: None, caveats: Vec::new(), gaps: Vec::new() };
         note_purge_in_answer(&mut known);
         assert_eq!(known.caveats, []);
-        known.gaps.push(Stretch { after: Zxid(1), through: Zxid(5) });
+        known.gaps.push(ZxidSpan { after: Zxid(1), through: Zxid(5) });
         note_purge_in_answer(&mut known);
         assert!(known.caveats[0].text.contains("nearly full disk"));
     }

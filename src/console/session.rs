@@ -1,5 +1,5 @@
 //! Sends one write of the console through the normal client path. It opens an in-process connection to a shard
-//! (`Shard::on_guest`) and a temporary session, with the user's address and identities.
+//! (`Shard::on_console_user`) and a temporary session, with the user's address and identities.
 
 use std::time::Duration;
 
@@ -72,7 +72,8 @@ pub(super) async fn write(user: &User, op: OpCode, record: impl FnOnce(&mut Writ
     }
     let _guard = user.console.state.writing.lock().await;
     let (machines, address, ids) = (&control.machines, user.address, user.ids.clone());
-    let conn = machines.shard(move |shard, now, _| shard.on_guest(address, &ids, now)).await.map_err(Failure::from)?;
+    let conn =
+        machines.shard(move |shard, now, _| shard.on_console_user(address, &ids, now)).await.map_err(Failure::from)?;
     let answer = if exchange(machines, conn, handshake()).await.is_some() {
         let answer = exchange(machines, conn, frame).await;
         exchange(machines, conn, request(OpCode::CloseSession, |_| {})).await;
@@ -96,7 +97,7 @@ async fn exchange(machines: &Machines, conn: ConnId, frame: Vec<u8>) -> Option<V
         machines.shard(move |shard, now, out| shard.on_bytes(conn, &frame, now, out)).await.ok()?;
         loop {
             sleep(POLL_INTERVAL).await;
-            let output = machines.shard(move |shard, _, _| shard.take_guest_output(conn)).await.ok()??;
+            let output = machines.shard(move |shard, _, _| shard.take_console_output(conn)).await.ok()??;
             if !output.is_empty() {
                 return Some(output);
             }

@@ -14,7 +14,7 @@ use ringkeeper_wire::base::{Acl, AclList, Perms, Zxid, path};
 use ringkeeper_wire::codec::txn::{Entry, Txn};
 use ringkeeper_wire::marks::mark;
 
-use crate::answers::{Change, Stretch, Znode};
+use crate::answers::{Change, Znode, ZxidSpan};
 use crate::error::{Error, Gap};
 use crate::index::Key;
 use crate::reversals::RecordedZnode;
@@ -92,7 +92,7 @@ struct CurrentRights<'a> {
     final_acls: BTreeMap<&'a str, Vec<(Zxid, Rights)>>,
     /// Restrictions for znodes whose ACL may have changed unseen, in a gap. Each entry has the range of zxids in which
     /// the znode had the path, and the rights that the first snapshot after the gap grants.
-    gap_restrictions: BTreeMap<&'a str, Vec<(Stretch, Rights)>>,
+    gap_restrictions: BTreeMap<&'a str, Vec<(ZxidSpan, Rights)>>,
 }
 
 impl CurrentRights<'_> {
@@ -261,7 +261,7 @@ impl AccessFilter<'_> {
                     .gap_restrictions
                     .entry(path)
                     .or_default()
-                    .push((Stretch { after: last_deletion(path), through: gap.after }, rights));
+                    .push((ZxidSpan { after: last_deletion(path), through: gap.after }, rights));
             }
         }
         Ok(())

@@ -49,34 +49,34 @@ pub struct Known {
     /// What is not known: a damaged segment, a clock that jumped, a forgotten path.
     pub caveats: Vec<Caveat>,
     /// Transactions that this member lacks, and that bear on the answer. Another member may have them.
-    pub gaps: Vec<Stretch>,
+    pub gaps: Vec<ZxidSpan>,
 }
 
 /// The transactions after one zxid, up to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Stretch {
+pub struct ZxidSpan {
     #[serde(with = "json::zxid")]
     pub after: Zxid,
     #[serde(with = "json::zxid")]
     pub through: Zxid,
 }
 
-impl Stretch {
+impl ZxidSpan {
     pub fn contains(self, zxid: Zxid) -> bool {
         self.after < zxid && zxid <= self.through
     }
 
     /// The intersection of two lists of ranges.
-    pub fn common(one: &[Stretch], other: &[Stretch]) -> Vec<Stretch> {
+    pub fn common(one: &[ZxidSpan], other: &[ZxidSpan]) -> Vec<ZxidSpan> {
         let both =
-            |a: &Stretch, b: &Stretch| Stretch { after: a.after.max(b.after), through: a.through.min(b.through) };
+            |a: &ZxidSpan, b: &ZxidSpan| ZxidSpan { after: a.after.max(b.after), through: a.through.min(b.through) };
         one.iter().flat_map(|a| other.iter().map(|b| both(a, b))).filter(|it| it.after < it.through).collect()
     }
 }
 
-impl From<&Gap> for Stretch {
-    fn from(gap: &Gap) -> Stretch {
-        Stretch { after: gap.after, through: gap.through }
+impl From<&Gap> for ZxidSpan {
+    fn from(gap: &Gap) -> ZxidSpan {
+        ZxidSpan { after: gap.after, through: gap.through }
     }
 }
 
@@ -121,8 +121,8 @@ pub struct Selection {
 }
 
 impl Selection {
-    pub fn span(self) -> Stretch {
-        Stretch { after: self.after, through: self.through }
+    pub fn span(self) -> ZxidSpan {
+        ZxidSpan { after: self.after, through: self.through }
     }
 
     pub fn has(self, session: SessionId, zxid: Zxid, op: Op) -> bool {
@@ -260,7 +260,7 @@ pub struct Past {
 
 impl Known {
     /// Gives all `caveats` the code `Other`, so commands print them but do not act on them.
-    pub(crate) fn new(from: (Zxid, WallMs), caveats: Vec<String>, gaps: Vec<Stretch>) -> Known {
+    pub(crate) fn new(from: (Zxid, WallMs), caveats: Vec<String>, gaps: Vec<ZxidSpan>) -> Known {
         Known { from: Some(from), caveats: caveats.into_iter().map(Caveat::other).collect(), gaps }
     }
 

@@ -4,7 +4,7 @@
 use ringkeeper_wire::base::{WallMs, Zxid};
 use serde::{Deserialize, Serialize};
 
-use crate::answers::{Known, Stretch};
+use crate::answers::{Known, ZxidSpan};
 use crate::json;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,7 +22,7 @@ pub enum CaveatCode {
     Beginning,
     /// The list ends at the configured age limit.
     AgeLimit,
-    Gap(Stretch),
+    Gap(ZxidSpan),
     /// Any other caveat, including a code that only a later release knows.
     #[serde(other)]
     Other,
@@ -35,7 +35,7 @@ impl Caveat {
     }
 }
 
-impl Stretch {
+impl ZxidSpan {
     /// Describes a range of missing transactions.
     pub fn unknown_changes(&self) -> String {
         format!("changes after zxid {} up to {} are not known", self.after, self.through)
@@ -49,7 +49,7 @@ pub(crate) struct KnownJson {
     from: Option<(Zxid, WallMs)>,
     caveats: Vec<String>,
     caveat_codes: Vec<CaveatCode>,
-    gaps: Vec<Stretch>,
+    gaps: Vec<ZxidSpan>,
 }
 
 impl From<Known> for KnownJson {

@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 use ringkeeper_wire::base::{WallMs, Zxid};
 
-use crate::answers::Stretch;
+use crate::answers::ZxidSpan;
 use crate::moment::{Moment, as_read, utc};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -93,7 +93,7 @@ impl fmt::Display for Start {
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: ", Stretch { after: self.after, through: self.through }.unknown_changes())?;
+        write!(f, "{}: ", ZxidSpan { after: self.after, through: self.through }.unknown_changes())?;
         match &self.file {
             Some(file) => write!(f, "the journal is damaged or missing at {file}"),
             None => f.write_str("this member skipped them when it caught up with its leader"),

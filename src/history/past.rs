@@ -9,7 +9,7 @@ use ringkeeper_wire::base::path;
 
 use crate::Source;
 use crate::access::{AccessFilter, Asker};
-use crate::answers::{Known, Past, Stretch, Znode};
+use crate::answers::{Known, Past, Znode, ZxidSpan};
 use crate::bounds::is_within;
 use crate::error::Error;
 use crate::moment::Moment;
@@ -105,7 +105,7 @@ impl Source<'_> {
             ));
         }
         let gaps =
-            Vec::from_iter(timeline.sync_gaps().filter(|gap| gap.through >= zxid).map(|gap| Stretch::from(&gap)));
+            Vec::from_iter(timeline.sync_gaps().filter(|gap| gap.through >= zxid).map(|gap| ZxidSpan::from(&gap)));
         if acls_hide_some && gaps.iter().any(|gap| gap.through > zxid) {
             caveats.push(GAP_CAVEAT.into());
         }

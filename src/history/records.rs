@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{Acl, Id, Zxid};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
-use crate::answers::{Stretch, Znode};
+use crate::answers::{Znode, ZxidSpan};
 use crate::undo::{Fate, Reversal, Versions};
 
 pub const CONTENT_TYPE: &str = "application/vnd.ringkeeper.records";
@@ -78,7 +78,7 @@ impl Record {
                 znode: znode(r)?,
                 left: Versions { aversion: r.i32()?, czxid: Zxid(r.i64()?), mzxid: Zxid(r.i64()?) },
                 restored: Some(Zxid(r.i64()?)).filter(|it| *it != Zxid::NONE),
-                span: Stretch { after: Zxid(r.i64()?), through: Zxid(r.i64()?) },
+                span: ZxidSpan { after: Zxid(r.i64()?), through: Zxid(r.i64()?) },
             }),
             _ => return Err(Malformed("a record of an unknown kind")),
         })

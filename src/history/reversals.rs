@@ -13,7 +13,7 @@ use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
 use crate::Source;
 use crate::access::{AccessFilter, Asker};
-use crate::answers::{Known, Op, Reversals, Selection, Stretch, Znode};
+use crate::answers::{Known, Op, Reversals, Selection, Znode, ZxidSpan};
 use crate::error::Error;
 use crate::replay::{Scope, estimated_bytes};
 use crate::undo::{Fate, Node, Reversal, Versions, kind};
@@ -252,7 +252,7 @@ impl Source<'_> {
             }
             on_page(page.into_iter().map(|it| it.reversal).collect())?;
         }
-        let gaps = timeline.sync_gaps().filter(|gap| gap.through >= zxid).map(|gap| Stretch::from(&gap)).collect();
+        let gaps = timeline.sync_gaps().filter(|gap| gap.through >= zxid).map(|gap| ZxidSpan::from(&gap)).collect();
         Ok(Reversals {
             zxid,
             time,

@@ -190,7 +190,7 @@ fn time(ms: i64) -> Moment {
 }
 
 #[test]
-fn damage_in_the_middle_hides_its_stretch_until_the_next_snapshot() {
+fn damage_in_the_middle_hides_its_span_until_the_next_snapshot() {
     for has_indexes in [false, true] {
         let mut server = Server::counting();
         if has_indexes {

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use ringkeeper_wire::base::{SessionId, Zxid};
 use ringkeeper_wire::codec::txn::{CreateKind, Entry, Txn};
 
-use crate::answers::{Change, Op, Stretch};
+use crate::answers::{Change, Op, ZxidSpan};
 use crate::bounds::is_within;
 use crate::error::Error;
 use crate::index::Key;
@@ -80,7 +80,7 @@ pub(super) struct Walk<'a> {
     /// The oldest state in the history. The walk stops there.
     pub oldest_zxid: Zxid,
     /// The unreadable ranges of the journal that the walk has passed.
-    pub gaps: Vec<Stretch>,
+    pub gaps: Vec<ZxidSpan>,
 }
 
 impl Walk<'_> {
@@ -110,7 +110,7 @@ impl Walk<'_> {
     /// An unreadable range is added to `gaps`.
     fn read(&mut self, piece: BlockOrGap<'_>) -> Result<Vec<Visited>, Error> {
         let (source, mut found) = (self.timeline.source, Vec::new());
-        let zxid_range = Stretch { after: self.oldest_zxid, through: source.through };
+        let zxid_range = ZxidSpan { after: self.oldest_zxid, through: source.through };
         let read = match piece {
             BlockOrGap::Gap(gap) => Err(Error::Damaged(gap)),
             BlockOrGap::Block(segment, block) => {

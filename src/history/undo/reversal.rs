@@ -11,7 +11,7 @@ use super::{
     ByPath, Difference, Plan, Reason, Subtree, acl_of, is_ephemeral, is_redacted, is_same_acl, is_system, upwards,
     warnings,
 };
-use crate::answers::{Stretch, Znode};
+use crate::answers::{Znode, ZxidSpan};
 
 /// What the selected changes have done to a znode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,7 +55,7 @@ pub struct Reversal {
     pub restored: Option<Zxid>,
     /// The range of zxids to undo in order to get back the value from before the selected changes. Used in suggested
     /// commands.
-    pub span: Stretch,
+    pub span: ZxidSpan,
 }
 
 /// Whether the znode has never had a value. Client recipes create missing parents like this.
@@ -254,7 +254,7 @@ pub fn reverse<'a>(reversals: &'a [Reversal], hidden: &'a [String], now: Subtree
 impl From<Znode> for Reversal {
     /// The reversal for an ancestor that the selected changes did not touch.
     fn from(znode: Znode) -> Reversal {
-        let (left, span) = (Versions::from(&znode.stat), Stretch { after: Zxid::ZERO, through: Zxid::ZERO });
+        let (left, span) = (Versions::from(&znode.stat), ZxidSpan { after: Zxid::ZERO, through: Zxid::ZERO });
         Reversal { znode, fate: Fate::Parent, has_lost_value: false, has_lost_acl: false, left, restored: None, span }
     }
 }

@@ -12,7 +12,7 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 
 use ringkeeper_client::Client;
-use ringkeeper_history::answers::{Changes, Known, LastAccident, Op, Past, Reversals, Selection, Stretch};
+use ringkeeper_history::answers::{Changes, Known, LastAccident, Op, Past, Reversals, Selection, ZxidSpan};
 use ringkeeper_history::caveats::{Caveat, CaveatCode};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::records::Record;
@@ -61,8 +61,8 @@ fn is_refused_everywhere(refusal: &Coded<CommandError>) -> bool {
 }
 
 /// The zxid ranges that an answer does not cover: its gaps, and everything before the history begins.
-fn uncovered_ranges(known: &Known) -> Vec<Stretch> {
-    let before = known.from.map(|(through, _)| Stretch { after: Zxid::ZERO, through });
+fn uncovered_ranges(known: &Known) -> Vec<ZxidSpan> {
+    let before = known.from.map(|(through, _)| ZxidSpan { after: Zxid::ZERO, through });
     known.gaps.iter().copied().chain(before.filter(|it| it.after < it.through)).collect()
 }
 
@@ -234,7 +234,7 @@ impl Members {
             // A member whose history begins later than another's may know only one of several candidates.
             |(found, uncovered)| uncovered.is_empty() || found.choices.len() > 1 && found.known.gaps.is_empty(),
             |(one, one_lacks), (other, other_lacks)| {
-                (one.merge(other, asked), Stretch::common(&one_lacks, &other_lacks))
+                (one.merge(other, asked), ZxidSpan::common(&one_lacks, &other_lacks))
             },
         )?;
         let has_gap = uncovered.iter().any(|it| it.after > Zxid::ZERO);
@@ -242,7 +242,7 @@ impl Members {
             let is_partial = has_gap || found.accident.as_ref().is_some_and(|it| it.follows_gap);
             return Ok(if is_partial { found.into_partial() } else { found });
         }
-        let gaps = uncovered.iter().map(|Stretch { after, through }| match *after {
+        let gaps = uncovered.iter().map(|ZxidSpan { after, through }| match *after {
             Zxid::ZERO => format!("the changes up to zxid {through} are not known, since the history begins there; "),
             _ => format!("the changes after zxid {after} up to {through} are not known, since the history has a gap; "),
         });
@@ -263,7 +263,7 @@ fn merge_changes(mut list: Changes, other: Changes) -> Changes {
     // If `list` stopped at the requested length (`has_more`), the time before its history begins is not needed.
     let holes = if list.has_more { list.known.gaps.clone() } else { uncovered_ranges(&list.known) };
     // `remaining_gaps` has the ranges that neither member knows. The warnings are rewritten below to match it.
-    let remaining_gaps = Stretch::common(&holes, &uncovered_ranges(&other.known));
+    let remaining_gaps = ZxidSpan::common(&holes, &uncovered_ranges(&other.known));
     list.changes.extend(other.changes.into_iter().filter(|it| holes.iter().any(|hole| hole.contains(it.zxid))));
     list.changes.sort_by_key(|change| std::cmp::Reverse(change.zxid));
     let Known { from, caveats, gaps } = &mut list.known;

@@ -63,7 +63,7 @@ impl fmt::Debug for Backlog {
         let source = match &self.source {
             SyncSource::Snapshot { awaited_commit, .. } => format!("snapshot, waits for {awaited_commit:?}"),
             SyncSource::JournalRange { first_packet, is_all_sent } => {
-                format!("stretch, waits {}, over {is_all_sent}", first_packet.is_some())
+                format!("journal range, waits {}, over {is_all_sent}", first_packet.is_some())
             }
         };
         f.debug_struct("Backlog").field("source", &source).field("cost", &self.memory_bytes).finish_non_exhaustive()

@@ -106,18 +106,18 @@ impl Ensemble {
 pub(crate) fn count() {
     let mut ensemble = Ensemble::elected();
     let leader = ensemble.members.iter().position(|rig| rig.replica.leads()).expect("a leader is elected");
-    let home = (leader + 1) % 3;
-    let rig = &mut ensemble.members[home];
+    let follower = (leader + 1) % 3;
+    let rig = &mut ensemble.members[follower];
     rig.conns = (0..CLIENTS).map(|_| rig.accept()).collect();
     let creates = Vec::from_iter((0..ZNODES).map(|number| create(2, &path(number), &DATA)));
     let first =
         [vec![wire::handshake(); CLIENTS], ["/services", "/services/orders"].map(|it| create(1, it, &[])).into()];
     for turn in first.into_iter().chain(creates.chunks(CLIENTS).map(<[_]>::to_vec)) {
-        ensemble.ask(home, turn);
+        ensemble.ask(follower, turn);
         ensemble.settle(|_, turn| turn());
     }
     for round in 0..8 {
-        ensemble.ask(home, (0..CLIENTS).map(|at| set_data(3, &path((round * CLIENTS + at) * 997 % ZNODES), &DATA)));
+        ensemble.ask(follower, (0..CLIENTS).map(|at| set_data(3, &path((round * CLIENTS + at) * 997 % ZNODES), &DATA)));
         let mut uncounted = [CLIENTS; 3];
         ensemble.settle(|at, turn| {
             let role = ["the leader", "the client's follower", "another follower"][(at + 3 - leader) % 3];

@@ -98,7 +98,7 @@ impl Core {
     }
 
     /// The journal starts no batch until [`Core::on_server_list_written`].
-    pub(crate) fn on_server_list_write(&mut self) {
+    pub(crate) fn begin_server_list_write(&mut self) {
         self.storage.pending_server_list_writes += 1;
     }
 

@@ -129,7 +129,7 @@ impl Shard {
     }
 
     /// Opens a connection for a user who has authenticated with these identities.
-    pub fn on_guest(&mut self, peer: SocketAddr, ids: &[Id], now: Now) -> ConnId {
+    pub fn on_console_user(&mut self, peer: SocketAddr, ids: &[Id], now: Now) -> ConnId {
         let conn = self.clients.conns.open(peer, now);
         let c = self.clients.conns.get_mut(conn).expect("just opened");
         ids.iter().for_each(|id| c.add_id(id.clone()));
@@ -137,7 +137,7 @@ impl Shard {
     }
 
     /// Takes the replies that a console connection has got so far. `None` if its connection is gone.
-    pub fn take_guest_output(&mut self, conn: ConnId) -> Option<Vec<u8>> {
+    pub fn take_console_output(&mut self, conn: ConnId) -> Option<Vec<u8>> {
         self.clients.conns.get_mut(conn).map(|c| std::mem::take(&mut c.output))
     }
 }

@@ -59,10 +59,10 @@ fn a_wrong_password_looks_like_an_expired_session() {
 fn with_a_secret_only_the_password_that_was_given_opens_a_session() {
     let member =
         |secret| Rig::with(|settings| settings.passwords = ringkeeper_state::session::Passwords::with_secret(secret));
-    let mut home = member("ours");
-    let conn = home.accept_with(&handshake(SessionId::NONE, &[0; 16], 10_000));
-    let session = home.grant(conn);
-    let given = handshake(session, &home.output(conn)[24..40], 10_000);
+    let mut issuer = member("ours");
+    let conn = issuer.accept_with(&handshake(SessionId::NONE, &[0; 16], 10_000));
+    let session = issuer.grant(conn);
+    let given = handshake(session, &issuer.output(conn)[24..40], 10_000);
     for (secret, claim, opens) in
         [("ours", &given, true), ("theirs", &given, false), ("ours", &renewal(session), false)]
     {

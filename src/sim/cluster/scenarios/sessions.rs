@@ -258,17 +258,17 @@ fn a_client_pings_and_leaves_its_replies_unread() {
 /// Traffic from the new member to the leader is then blocked. The client's next request will reuse the xid of `late`.
 /// Returns the leader and the new member.
 fn move_and_reuse_xid(s: &mut Script, late: Op) -> Step<[usize; 2]> {
-    let [leader, new_home, old_home] = s.roles();
-    s.connect_to(old_home)?;
+    let [leader, new_member, old_member] = s.roles();
+    s.connect_to(old_member)?;
     s.wait_ms(500)?;
-    s.set_link_speed(old_home, 100, None);
+    s.set_link_speed(old_member, 100, None);
     let xid = s.clients[CLIENT].next_xid;
     s.send_request(late);
     s.wait_ms(5)?;
-    s.connect_to(new_home)?;
-    s.block_one_way(new_home, leader);
+    s.connect_to(new_member)?;
+    s.block_one_way(new_member, leader);
     s.clients[CLIENT].next_xid = xid;
-    Ok([leader, new_home])
+    Ok([leader, new_member])
 }
 
 /// The leader refuses a write from the client's old connection. The new connection has sent two writes, and the first
@@ -281,7 +281,7 @@ fn move_and_reuse_xid(s: &mut Script, late: Op) -> Step<[usize; 2]> {
 fn the_refusal_of_an_old_connections_write_has_the_xid_of_a_new_write() {
     const MARK: &str = "no write is resubmitted behind a refusal";
     scenario(&fault_free_plan(), MARK, Invariant(6), |s| {
-        let [leader, new_home] = move_and_reuse_xid(s, set(b"refused"))?;
+        let [leader, new_member] = move_and_reuse_xid(s, set(b"refused"))?;
         s.send_request(set(b"lost with the leader"));
         s.send_request(set(b"must not follow it"));
         s.until_mark(MARK)?;
@@ -289,7 +289,7 @@ fn the_refusal_of_an_old_connections_write_has_the_xid_of_a_new_write() {
         s.wait_ms(3_000)?;
         s.await_all_serving()?;
         s.until_or_violate(&[6], "no write has taken effect", |s| {
-            let tree = s.members[new_home].server.as_ref().unwrap().machine.tree();
+            let tree = s.members[new_member].server.as_ref().unwrap().machine.tree();
             tree.get("/").unwrap().stat().version == 0
         })
     });
@@ -313,8 +313,8 @@ fn an_old_connections_close_has_the_xid_of_a_new_write() {
 /// A session sends `op` on its old and on its new connection. In between, another client sends a sync. The leader dies
 /// when the branch `mark` is reached.
 fn reuse_xid_behind_a_sync(s: &mut Script, op: Op, mark: &str) -> Step {
-    let [_, new_home] = s.roles();
-    s.send_handshake(0, new_home, 40_000)?;
+    let [_, new_member] = s.roles();
+    s.send_handshake(0, new_member, 40_000)?;
     let [leader, _] = move_and_reuse_xid(s, op.clone())?;
     let bystander = s.clients[0].link;
     s.send_requests(0, vec![set(b"before the sync"), Op::Sync { path: "/".into() }]);

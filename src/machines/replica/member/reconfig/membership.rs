@@ -344,7 +344,7 @@ fn offered(settings: &EnsembleSettings) -> Option<&Arc<View>> {
 /// Has the driver store the active and the offered list. The journal waits until they are durable.
 fn write_lists(settings: &EnsembleSettings, cx: &mut Context<'_>) {
     let views = Views { active: settings.view.clone(), next: offered(settings).cloned() };
-    cx.core.on_server_list_write();
+    cx.core.begin_server_list_write();
     cx.out.peer.push(PeerEffect::WriteLists(Box::new(Lists { views, own: settings.own().clone() })));
 }
 
