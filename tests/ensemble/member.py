@@ -130,10 +130,7 @@ class Member(servers.Process):
         self.paused = True
 
     def _is_stopped(self):
-        for stat in Path(f"/proc/{self.process.pid}/task").glob("*/stat"):
-            if stat.read_text().rsplit(")", 1)[1].split()[0] not in "TZ":
-                return False
-        return True
+        return all(status.split("State:")[1].split()[0] in "TZ" for _, _, status in self.threads().values())
 
     def resume(self):
         self.process.send_signal(signal.SIGCONT)

@@ -256,11 +256,7 @@ def test_indexing_waits_while_a_purge_needs_a_slow_disk():
 
 def is_query_asleep(member: Member) -> bool:
     """A thread that waits for the disk has the state D, and one that waits for the CPU has R."""
-    for stat in Path(f"/proc/{member.process.pid}/task").glob("*/stat"):
-        with contextlib.suppress(OSError):
-            if "(history-query) S" in stat.read_text():
-                return True
-    return False
+    return any(name == "history-query" and "State:\tS" in status for name, _, status in member.threads().values())
 
 
 SHORT_LISTING = "/api/history?path=/&limit=1"

@@ -226,6 +226,8 @@ def sessions_of_others(place, seconds):
                 other.call(wire.CLOSE_SESSION)
 
 
+# ---- memory
+
 @attack(heavy=True)
 def replies_nobody_reads(place, seconds):
     """Sixty connections from each of three addresses: a write, then thirty reads of 1 MB, and not one reply is taken."""

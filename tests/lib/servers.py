@@ -12,6 +12,7 @@ target/release/ringkeeper of this repository, started as `ringkeeper serve <zoo.
 """
 
 import atexit
+import contextlib
 import ctypes
 import os
 import random
@@ -138,6 +139,15 @@ class Process:
     @property
     def running(self):
         return self.process is not None and self.process.poll() is None
+
+    def threads(self):
+        """The name, the CPUs and the text of `status` of each thread, by its id. A thread that ends meanwhile is left out."""
+        found = {}
+        for task in Path(f"/proc/{self.process.pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                name, status = (task / "comm").read_text().strip(), (task / "status").read_text()
+                found[int(task.name)] = name, os.sched_getaffinity(int(task.name)), status
+        return found
 
     def end(self, sign=signal.SIGKILL, seconds=None):
         """Signals the process, if it runs, and waits for its end. False if it had to be killed after `seconds`."""

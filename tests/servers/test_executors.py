@@ -8,8 +8,8 @@ SHARDS, WRITES, TICKS_A_SECOND = 8, 400, 20
 
 
 def sleeps(server):
-    tasks = [it for it in Path(f"/proc/{server.process.pid}/task").iterdir() if (it / "comm").read_text().startswith("shard")]
-    return sum(int(re.search(r"\nvoluntary\S+\s+(\d+)", (it / "status").read_text())[1]) for it in tasks)
+    shards = [status for name, _, status in server.threads().values() if name.startswith("shard")]
+    return sum(int(re.search(r"\nvoluntary\S+\s+(\d+)", status)[1]) for status in shards)
 
 
 def test_idle_shards_sleep_through_a_write_and_show_it_at_once(ensemble):

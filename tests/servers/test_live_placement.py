@@ -21,9 +21,8 @@ def on(cpu):
     return f"ringkeeper.pin=true\nringkeeper.shards=1\nringkeeper.shardCpus={cpu}\nringkeeper.replicationCpu={cpu}\n"
 
 
-def cpus(server, name):
-    tasks = Path(f"/proc/{server.process.pid}/task").iterdir()
-    return next(os.sched_getaffinity(int(it.name)) for it in tasks if (it / "comm").read_text().startswith(name))
+def cpus(server, prefix):
+    return next(allowed for name, allowed, _ in server.threads().values() if name.startswith(prefix))
 
 
 def start(ensemble, settings, before=()):
@@ -70,8 +69,8 @@ def test_a_reload_that_needs_other_threads_or_other_cpus_moves_none(ensemble):
 @needs_two_cpus
 def test_spinning_begins_at_a_reload(ensemble):
     def sleeps():
-        task = next(it for it in Path(f"/proc/{server.process.pid}/task").iterdir() if (it / "comm").read_text().startswith("replica"))
-        return int(re.search(r"^voluntary_ctxt_switches:\s+(\d+)", (task / "status").read_text(), re.M)[1])
+        status = next(status for name, _, status in server.threads().values() if name.startswith("replica"))
+        return int(re.search(r"^voluntary_ctxt_switches:\s+(\d+)", status, re.M)[1])
 
     def stays_awake():
         before = sleeps()

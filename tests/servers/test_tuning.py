@@ -15,8 +15,7 @@ FIRST, LAST = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 
 def threads(server):
     """The workers that the kernel starts for a ring are left out."""
-    names = {int(task.name): (task / "comm").read_text().strip() for task in Path(f"/proc/{server.process.pid}/task").iterdir()}
-    return [(name, os.sched_getaffinity(number)) for number, name in names.items() if not name.startswith("iou-")]
+    return [(name, cpus) for name, cpus, _ in server.threads().values() if not name.startswith("iou-")]
 
 
 def test_every_thread_of_a_member_has_its_cpus(ensemble):
@@ -93,7 +92,6 @@ def test_only_a_tune_that_measures_reads_the_variables_of_a_login():
 
 def test_a_thread_that_has_lost_its_cpu_gets_it_back(ensemble):
     server = ensemble(1, settings=f"ringkeeper.pin=true\nringkeeper.replicationCpu={LAST}\n")[1]
-    tasks = Path(f"/proc/{server.process.pid}/task").iterdir()
-    replica = next(int(task.name) for task in tasks if (task / "comm").read_text().startswith("replica"))
+    replica = next(number for number, (name, *_) in server.threads().items() if name.startswith("replica"))
     os.sched_setaffinity(replica, {FIRST, LAST})
     wait_for("it is bound again", lambda: os.sched_getaffinity(replica) == {LAST}, 20)

@@ -5,8 +5,8 @@
 
 use loom::model::Builder;
 use loom::thread;
-use ringkeeper_loom::queues::{News, Queue};
 use ringkeeper_loom::mailbox::{Inbox, LAZY_WORK_MAX, mailbox, push_lazy, send_together, set_attentive};
+use ringkeeper_loom::queues::{News, Queue};
 use ringkeeper_loom::stop::{Phase, Stop};
 use ringkeeper_loom::sync::Arc;
 use ringkeeper_loom::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Release};
