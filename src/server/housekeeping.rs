@@ -69,13 +69,15 @@ pub(crate) struct Workers {
 
 impl Workers {
     pub(crate) async fn run<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> T {
+        let mut has_warned = false;
         let (worker, _lock) = loop {
             match timeout(PATIENCE, self.lasting.lock()).await {
                 Ok(lasting) => break (lasting.clone(), Some(lasting)),
                 // If the system denies a thread, the lasting worker may still become free.
                 Err(_) => match start_worker() {
                     Ok(extra) => break (extra, None),
-                    Err(error) => tracing::debug!(%error, "cannot start a thread for a blocking call"),
+                    Err(_) if std::mem::replace(&mut has_warned, true) => {}
+                    Err(error) => tracing::warn!(code = "RK1302", %error, "a reload or a check waits for a slow call"),
                 },
             }
         };
