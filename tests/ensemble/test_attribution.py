@@ -13,7 +13,6 @@ import re
 import socket
 import struct
 import subprocess
-import urllib.error
 import urllib.request
 from unittest import mock
 
@@ -132,13 +131,9 @@ def command(member, session, password=PASSWORD, flags=()):
 
 def button(member, session, login=f"super:{PASSWORD}"):
     """The status of the console's route, and its answer."""
-    request = urllib.request.Request(f"http://{admin(member)}/api/end-session", json.dumps({"session": session, "now": True}).encode(),
-                                     {"Content-Type": "application/json", "Authorization": f"digest {login}"})
-    try:
-        with OPENER.open(request, timeout=60) as answer:
-            return answer.status, answer.read().decode()
-    except urllib.error.HTTPError as refusal:
-        return refusal.code, refusal.read().decode()
+    status, answer = servers.http_request(f"http://{admin(member)}/api/end-session", json.dumps({"session": session, "now": True}).encode(),
+                                          {"Content-Type": "application/json", "Authorization": f"digest {login}"}, 60)
+    return status, answer.decode()
 
 
 def check_history(member, session, writes):

@@ -6,9 +6,7 @@ import hashlib
 import json
 import signal
 import time
-import urllib.error
 import urllib.parse
-import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
@@ -43,12 +41,7 @@ def running(count: int, settings: str = "") -> Iterator[Cluster]:
 
 
 def http(member: Member, path: str, login: str | None, body: bytes | None = None) -> tuple[int, bytes]:
-    request = urllib.request.Request(f"http://127.0.0.1:{member.admin}{path}", body, {"Authorization": login} if login else {})
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=120) as answer:
-            return answer.status, answer.read()
-    except urllib.error.HTTPError as refusal:
-        return refusal.code, refusal.read()
+    return servers.http_request(f"http://127.0.0.1:{member.admin}{path}", body, {"Authorization": login} if login else {})
 
 
 def ask(member: Member, route: str, login: str | None = None, **query: object) -> dict[str, Any]:

@@ -4,8 +4,6 @@ import base64
 import hashlib
 import os
 import subprocess
-import urllib.error
-import urllib.request
 
 from fixture import servers
 
@@ -45,12 +43,7 @@ def admin_key(data):
 
 
 def http(member, target, body=None):
-    request = urllib.request.Request(f"http://{member.admin}{target}", body, admin_key(member.data))
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=120) as answer:
-            return answer.status, answer.read()
-    except urllib.error.HTTPError as refusal:
-        return refusal.code, refusal.read()
+    return servers.http_request(f"http://{member.admin}{target}", body, admin_key(member.data))
 
 
 def metric(member, name):

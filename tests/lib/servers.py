@@ -22,6 +22,8 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.error
+import urllib.request
 from pathlib import Path
 
 LIB = Path(__file__).resolve().parent
@@ -233,6 +235,16 @@ def four_letter_word(port, word, timeout=5.0, host="127.0.0.1", tls=None):
     except OSError:
         pass
     return answer
+
+
+def http_request(url, body, headers, timeout=120):
+    """The status and the body of the answer, also of a refusal. A `body` is posted. No proxy is asked."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        with opener.open(urllib.request.Request(url, body, headers), timeout=timeout) as answer:
+            return answer.status, answer.read()
+    except urllib.error.HTTPError as refusal:
+        return refusal.code, refusal.read()
 
 
 def die_with_parent():

@@ -8,14 +8,12 @@ import json
 import socket
 import threading
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from desk import SUPER, Desk
-from fixture import Ensemble, Server
+from fixture import Ensemble, Server, servers
 from member import wait_for
 
 from client import Client, SessionLost
@@ -44,12 +42,7 @@ def leader_of(cluster: Ensemble) -> Server:
 def post(member: Server, target: str, body: bytes | None = b"") -> int:
     """Returns the status. Without a body, the request is a GET."""
     headers = {"Authorization": "digest super:secret", "Content-Type": "application/json"}
-    request = urllib.request.Request(f"http://{member.admin}{target}", body, headers)
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=120) as answer:
-            return answer.status
-    except urllib.error.HTTPError as refusal:
-        return refusal.code
+    return servers.http_request(f"http://{member.admin}{target}", body, headers)[0]
 
 
 class Holder:

@@ -1,9 +1,7 @@
 """`history`, `--at` and `undo` on good days and bad ones, with kazoo as the witness."""
 
-import urllib.error
-import urllib.request
 from contextlib import contextmanager
-from json import dumps, load, loads
+from json import dumps, loads
 
 from kazoo.client import KazooClient
 from kazoo.security import READ_ACL_UNSAFE, make_acl, make_digest_acl
@@ -296,12 +294,9 @@ def a_data_directory_alone(rig):
 
 
 def ask(admin, target, body=None):
-    request = urllib.request.Request(f"http://{admin}{target}", body and dumps(body).encode(), {"Content-Type": "application/json"})
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as answer:
-            return answer.status, load(answer)
-    except urllib.error.HTTPError as refusal:
-        return refusal.code, load(refusal)
+    headers = {"Content-Type": "application/json"}
+    status, answer = servers.http_request(f"http://{admin}{target}", body and dumps(body).encode(), headers, 60)
+    return status, loads(answer)
 
 
 def the_consoles_undo(rig):
