@@ -7,14 +7,13 @@ With --observe, the rules are a candidate that allows nothing, so that every req
 """
 
 import argparse
-import base64
-import hashlib
 import json
 import os
 import signal
 import statistics
 import subprocess
 
+import wire
 from fixture import Ensemble, servers, wait_for
 
 USERS = [f"app{number}{'x' * (number % 20)}" for number in range(999)]
@@ -22,7 +21,7 @@ USER = USERS[500]
 
 
 def rules():
-    hashes = (f'{user} = "{base64.b64encode(hashlib.sha1(f"{user}:secret".encode()).digest()).decode()}"' for user in USERS)
+    hashes = (f'{user} = "{wire.digest(f"{user}:secret")}"' for user in USERS)
     subtrees = (f'"/apps/{user}" = ["digest:{user}:cdrwa", "digest:{USERS[0]}:r", "ip:10.1.0.0/16:r"]' for user in USERS)
     return "\n".join(["[users]", *hashes, "[subtrees]", '"/" = []', *subtrees, ""])
 

@@ -3,10 +3,8 @@
 The notes are read here by a decoder of this test's own, from the files alone.
 """
 
-import base64
 import contextlib
 import functools
-import hashlib
 import json
 import os
 import re
@@ -27,13 +25,7 @@ SCHEMES = ["x509", "sasl", "proven", "claimed"]
 EPHEMERAL_SEQUENTIAL, NODE_DELETED = 3, 2
 ADMIN = "admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort=0\naudit.enable=true\n"
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-
-def digest(login):
-    return base64.b64encode(hashlib.sha1(login.encode()).digest()).decode()
-
-
-SUPER_USER = f"DigestAuthenticationProvider.superDigest=super:{digest(f'super:{PASSWORD}')}\n"
+SUPER_USER = f"DigestAuthenticationProvider.superDigest=super:{wire.digest(f'super:{PASSWORD}')}\n"
 
 
 def note_files(member):
@@ -111,7 +103,7 @@ def check_notes(member, session, writes, knows=lambda _: True):
     for zxid, through, due in writes:
         told = writer(member, session, zxid)
         expect(told == (due if knows(through) else None), f"{member} blames {zxid:#x} of {due} on {told}")
-    secrets = ["secret", PASSWORD, digest(f"super:{PASSWORD}"), digest(f"user{member.sid}:secret")]
+    secrets = ["secret", PASSWORD, wire.digest(f"super:{PASSWORD}"), wire.digest(f"user{member.sid}:secret")]
     expect(not any(secret.encode() in data for secret in secrets for data in note_files(member)), f"{member} has noted a secret")
 
 

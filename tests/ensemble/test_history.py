@@ -2,7 +2,6 @@
 
 import base64
 import contextlib
-import hashlib
 import json
 import signal
 import time
@@ -11,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from cluster import Cluster
+from desk import SUPER_DIGEST
 from member import Member, expect, wait_for
 
 import servers  # isort: skip
@@ -19,13 +19,9 @@ import wire  # isort: skip
 SUPER = "digest super:secret"
 
 
-def digest(login: str) -> str:
-    return f"{login.split(':')[0]}:{base64.b64encode(hashlib.sha1(login.encode()).digest()).decode()}"
-
-
 @contextlib.contextmanager
 def running(count: int, settings: str = "") -> Iterator[Cluster]:
-    settings = f"ringkeeper.shards=1\nringkeeper.pin=false\nDigestAuthenticationProvider.superDigest={digest('super:secret')}\n{settings}"
+    settings = f"ringkeeper.shards=1\nringkeeper.pin=false\nDigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n{settings}"
     cluster = Cluster(["ringkeeper"] * count, tick=500, sync=20, init=20, calm=True, settings=settings)
     for member, port in zip(cluster.members, servers.unused_ports(count), strict=True):
         member.admin = port
@@ -123,7 +119,7 @@ def test_who_may_see_it():
         client.create("/app")
         then = client.create("/app/key", b"secret")[1].czxid
         same(value(server, "/app/key", then), b"secret")
-        client.ask(wire.SET_ACL, "/app/key", wire.set_acl("/app/key", [(31, "digest", digest("ann:pw"))]))
+        client.ask(wire.SET_ACL, "/app/key", wire.set_acl("/app/key", [(31, "digest", "ann:" + wire.digest("ann:pw"))]))
         client.delete("/app/key")
         expect("RK2130" in str(value(server, "/app/key", then)), "its last ACL closes the past of a deleted znode")
         same([value(server, "/app/key", then, login) for login in ("digest ann:pw", SUPER)], [b"secret"] * 2)

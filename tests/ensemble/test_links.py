@@ -1,8 +1,6 @@
 """Real members on long, thin and broken links. Needs root and /dev/net/tun."""
 
-import base64
 import contextlib
-import hashlib
 import json
 import os
 import socket
@@ -19,7 +17,7 @@ from client import wire
 
 pytestmark = [pytest.mark.isolated, pytest.mark.skipif(not relay.TUN.exists(), reason="this machine has no TUN device")]
 THREE = ["ringkeeper"] * 3
-SUPER = f"DigestAuthenticationProvider.superDigest=super:{base64.b64encode(hashlib.sha1(b'super:hush').digest()).decode()}\n"
+SUPER = f"DigestAuthenticationProvider.superDigest=super:{wire.digest('super:hush')}\n"
 
 
 def run(cluster, member, *words):

@@ -1,14 +1,13 @@
 """An operator's commands against an `Ensemble` with admin ports."""
 
-import base64
-import hashlib
 import os
 import subprocess
 
+import wire
 from fixture import servers
 
 SUPER = {"RINGKEEPER_USER": "super", "RINGKEEPER_PASSWORD": "secret"}
-SUPER_DIGEST = "super:" + base64.b64encode(hashlib.sha1(b"super:secret").digest()).decode()
+SUPER_DIGEST = "super:" + wire.digest("super:secret")
 
 
 class Desk:

@@ -2,6 +2,8 @@
 bytes on the way. Encoders take what a test wants to send, legal or not; decoders refuse whatever does not fit exactly.
 """
 
+import base64
+import hashlib
 import struct
 
 # Opcodes.
@@ -84,6 +86,11 @@ def derived_password(session):
         seed = (seed * 0x5DEECE66D + 0xB) % 2**48
         password += struct.pack("<I", seed >> 16)
     return password
+
+
+def digest(login):
+    """The hash of "user:password" in an id of the scheme `digest`."""
+    return base64.b64encode(hashlib.sha1(login.encode()).digest()).decode()
 
 
 def create(path, data=b"", acl=OPEN, flags=0):

@@ -2,7 +2,6 @@
 
 import base64
 import contextlib
-import hashlib
 import http.client
 import json
 import re
@@ -10,6 +9,7 @@ import signal
 from urllib.parse import urlencode
 
 import pytest
+import wire
 from desk import SUPER, Desk
 from fixture import servers, wait_for
 from kazoo.client import KazooClient
@@ -26,7 +26,7 @@ def login(user, password="secret"):
 
 
 def write_rules(member, rules):
-    hashes = {user: base64.b64encode(hashlib.sha1(f"{user}:secret".encode()).digest()).decode() for user in ("ops", "shop", "vault")}
+    hashes = {user: wire.digest(f"{user}:secret") for user in ("ops", "shop", "vault")}
     users, subtrees = ("".join(f'"{key}" = {json.dumps(value)}\n' for key, value in it.items()) for it in (hashes, rules))
     member.rules.write_text(f"[users]\n{users}[subtrees]\n{subtrees}")
 
