@@ -86,9 +86,6 @@ class KerberosClient(Client):
         self.source = source
         super().__init__(server.address, 300_000)
 
-    def open_socket(self, address):
-        return socket.create_connection(address, self.patience, (self.source, 0))
-
     def send_token(self, token):
         return self.ask(wire.SASL, "", wire.buffer(token))[1].buffer()
 

@@ -83,6 +83,9 @@ class Connection:
 class Client(Connection):
     """One session. `address` is (host, port); `read_only` puts up with a server without a leader, `served_read_only` says it is one."""
 
+    source = None
+    """The address that it calls from, if that matters."""
+
     def __init__(self, address, timeout_ms=20000, patience=20.0, connect=True, read_only=False):
         super().__init__(None)
         self.timeout_ms, self.patience = timeout_ms, patience
@@ -102,7 +105,7 @@ class Client(Connection):
     # ---- connection
 
     def open_socket(self, address):
-        return socket.create_connection(address, timeout=self.patience)
+        return socket.create_connection(address, self.patience, (self.source, 0) if self.source else None)
 
     def connect(self, address, seconds=60.0, retry=True):
         """Begins or takes up the session at `address`; retries while the server is not ready."""

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import socket
 import urllib.request
 
 import keeper
@@ -24,9 +23,6 @@ class Instance(Client):
         super().__init__(self.server, timeout_ms=40000, patience=60)
         if user:
             keeper.log_in(self, "digest", f"{user}:secret".encode())
-
-    def open_socket(self, address):
-        return socket.create_connection(address, self.patience, (self.source, 0))
 
     def create_all(self, *paths, flags=0):
         for path in paths:
