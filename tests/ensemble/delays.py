@@ -16,9 +16,9 @@ from skips import Skipped
 
 
 @contextlib.contextmanager
-def with_disks(voters, settings=""):
+def with_disks(voters):
     """An ensemble whose members' disks can be slowed down. Each member's `admin` is the address of its admin port."""
-    cluster = Ensemble(voters, settings="admin.enableServer=true\nadmin.serverAddress=127.0.0.1\n" + settings)
+    cluster = Ensemble(voters, settings="admin.enableServer=true\nadmin.serverAddress=127.0.0.1\n")
     with contextlib.closing(cluster):
         cluster.disks = Disks(voters)
         if not cluster.disks.can_slow_down(1, cluster.directory):

@@ -149,14 +149,14 @@ class SecureClient(KerberosClient):
         return self.tls.wrap_socket(socket.create_connection((address[0], TLS_PORT), self.patience), server_hostname=address[0])
 
 
-def rooted_members(site, voters=3, settings="", **realm_options):
+def rooted_members(site, voters=3, **realm_options):
     """An ensemble that is not started yet. Commands that the test runs log in as the super user."""
     site.add_realm([*SERVICES[:voters], HBASE], **realm_options)
     run("ringkeeper", "cert", site.folder / "clients", *HOSTS.values(), "--client", "app")
     run("ringkeeper", "cert", site.folder / "members", *HOSTS.values())
     (site.folder / "super.cfg").touch()
     run("ringkeeper", "super-user", site.folder / "super.password", site.folder / "super.cfg")
-    settings = SETTINGS + BETWEEN_MEMBERS * (voters > 1) + EVERY_FEATURE + (site.folder / "super.cfg").read_text() + settings
+    settings = SETTINGS + BETWEEN_MEMBERS * (voters > 1) + EVERY_FEATURE + (site.folder / "super.cfg").read_text()
     made = site.ensemble(voters, server=RootedHost, settings=settings, start=False)
     made.keys = site.folder
     site.callback(made.close)

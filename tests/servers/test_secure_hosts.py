@@ -9,8 +9,6 @@ import pytest
 from fixture import servers
 from manual import Command, compare, of_test
 
-HERE = Path(__file__).resolve().parent
-
 CURL = "curl -fsS --noproxy '*' --cacert clients/authority.pem"
 
 
