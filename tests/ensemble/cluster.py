@@ -294,6 +294,14 @@ class Cluster:
             member.launch()
 
 
+def with_admin_ports(cluster):
+    """Gives each member an admin port from its next start on. Its `admin` is the address."""
+    for member, port in zip(cluster.members, servers.unused_ports(len(cluster.members)), strict=True):
+        member.admin = f"127.0.0.1:{port}"
+        member.settings += f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
+    return cluster
+
+
 def _close_all():
     for cluster in list(_open):
         cluster.close()

@@ -8,7 +8,7 @@ import tempfile
 import threading
 from pathlib import Path
 
-from cluster import servers
+from cluster import with_admin_ports
 from disk import Disks
 from fixture import Ensemble
 from member import wait_for
@@ -18,14 +18,12 @@ from skips import Skipped
 @contextlib.contextmanager
 def with_disks(voters):
     """An ensemble whose members' disks can be slowed down. Each member's `admin` is the address of its admin port."""
-    cluster = Ensemble(voters, settings="admin.enableServer=true\nadmin.serverAddress=127.0.0.1\n")
+    cluster = Ensemble(voters)
     with contextlib.closing(cluster):
         cluster.disks = Disks(voters)
         if not cluster.disks.can_slow_down(1, cluster.directory):
             raise Skipped("this machine cannot slow down a disk")
-        for member, port in zip(cluster.members, servers.unused_ports(voters), strict=True):
-            member.settings, member.admin = f"admin.serverPort={port}\n", f"127.0.0.1:{port}"
-        with cluster:
+        with with_admin_ports(cluster):
             yield cluster
 
 

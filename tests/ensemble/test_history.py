@@ -9,7 +9,7 @@ import urllib.parse
 from collections.abc import Iterator
 from typing import Any
 
-from cluster import Cluster
+from cluster import Cluster, with_admin_ports
 from desk import SUPER_DIGEST
 from member import Member, expect, wait_for
 
@@ -22,10 +22,7 @@ SUPER = "digest super:secret"
 @contextlib.contextmanager
 def running(count: int, settings: str = "") -> Iterator[Cluster]:
     settings = f"ringkeeper.shards=1\nringkeeper.pin=false\nDigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n{settings}"
-    cluster = Cluster(["ringkeeper"] * count, tick=500, sync=20, init=20, calm=True, settings=settings)
-    for member, port in zip(cluster.members, servers.unused_ports(count), strict=True):
-        member.admin = port
-        member.settings = f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
+    cluster = with_admin_ports(Cluster(["ringkeeper"] * count, tick=500, sync=20, init=20, calm=True, settings=settings))
     with contextlib.closing(cluster):
         try:
             cluster.launch()
@@ -37,7 +34,7 @@ def running(count: int, settings: str = "") -> Iterator[Cluster]:
 
 
 def http(member: Member, path: str, login: str | None, body: bytes | None = None) -> tuple[int, bytes]:
-    return servers.http_request(f"http://127.0.0.1:{member.admin}{path}", body, {"Authorization": login} if login else {})
+    return servers.http_request(f"http://{member.admin}{path}", body, {"Authorization": login} if login else {})
 
 
 def ask(member: Member, route: str, login: str | None = None, **query: object) -> dict[str, Any]:

@@ -4,6 +4,7 @@ import os
 import subprocess
 
 import wire
+from cluster import with_admin_ports
 from fixture import servers
 
 SUPER = {"RINGKEEPER_USER": "super", "RINGKEEPER_PASSWORD": "secret"}
@@ -15,10 +16,8 @@ class Desk:
 
     def __init__(self, ensemble):
         self.ensemble = ensemble
-        for member, port in zip(ensemble.members, servers.unused_ports(len(ensemble.members)), strict=True):
-            member.admin = f"127.0.0.1:{port}"
-            member.settings += (f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
-                                f"DigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n")
+        for member in with_admin_ports(ensemble).members:
+            member.settings += f"DigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n"
         self.server = ",".join(it.where for it in ensemble.members)
         self.admin = ",".join(it.admin for it in ensemble.members)
         self.variables = {"RINGKEEPER_SERVER": self.server, "RINGKEEPER_ADMIN": self.admin, "XDG_CONFIG_HOME": str(ensemble.directory)}

@@ -8,7 +8,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "ensemble"))
 
-from cluster import Cluster, kinds  # noqa: E402
+from cluster import Cluster, kinds, with_admin_ports  # noqa: E402,F401
 from member import Failed, Member, expect, wait_for  # noqa: E402,F401
 import servers  # noqa: E402
 import wire  # noqa: E402

@@ -3,9 +3,7 @@
 import os
 import subprocess
 
-from common import LONG, RECONFIG, Cluster, expect, kinds, servers, wait_for
-
-from tuning import with_admin_ports
+from common import LONG, RECONFIG, Cluster, expect, kinds, servers, wait_for, with_admin_ports
 
 
 class Desk:

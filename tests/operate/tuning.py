@@ -7,17 +7,10 @@ import time
 import urllib.error
 import urllib.request
 
-from common import LONG, Changing, Failed, command, expect, servers, wait_for, wire
+from common import LONG, Changing, Failed, command, expect, wait_for, wire, with_admin_ports
 from client import Refused
 from disk import Disks
 from skips import Skipped
-
-
-def with_admin_ports(cluster):
-    for member in cluster.members:
-        member.admin = f"127.0.0.1:{servers.unused_ports(1)[0]}"
-        member.settings = f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={member.admin.split(':')[1]}\n"
-    return cluster
 
 
 def slow(member):

@@ -12,6 +12,7 @@ import keeper as k
 import pytest
 import servers
 import wire
+from cluster import with_admin_ports
 from member import expect, wait_for
 
 QUIET = "ringkeeper.pin=false\n"
@@ -24,11 +25,8 @@ def connect(server):
 
 def test_a_smaller_maxbuffer_refuses_no_committed_data(ensemble, ringkeeper):
     first, second = os.urandom(6_500_000), os.urandom(7_000_000)
-    cluster = ensemble(3, jvm=[RAISED], start=False)
-    ports = servers.unused_ports(3)
-    for member, port in zip(cluster.members, ports, strict=True):
-        member.settings = f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
-    where = "--server", cluster.hosts, "--admin", ",".join(f"127.0.0.1:{port}" for port in ports)
+    cluster = with_admin_ports(ensemble(3, jvm=[RAISED], start=False))
+    where = "--server", cluster.hosts, "--admin", ",".join(member.admin for member in cluster.members)
 
     def restart(member, is_emptied=False):
         member.stop()

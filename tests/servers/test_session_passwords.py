@@ -9,6 +9,7 @@ import urllib.request
 
 import pytest
 import wire
+from cluster import with_admin_ports
 from fixture import Server, servers, wait_for
 
 # isort: split
@@ -72,16 +73,9 @@ class Pod(Server):
         self.launch()
 
 
-def with_admin_ports(cluster):
-    for member, port in zip(cluster.members, servers.unused_ports(len(cluster.members)), strict=True):
-        member.admin_port = port
-        member.settings += f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
-    return cluster
-
-
 def await_finding(member, text):
     def finding():
-        with urllib.request.urlopen(f"http://127.0.0.1:{member.admin_port}/api/health", timeout=30) as answer:
+        with urllib.request.urlopen(f"http://{member.admin}/api/health", timeout=30) as answer:
             return "".join(it["detail"] for it in json.load(answer)["findings"] if it["title"] == "Session passwords")
 
     wait_for(f"{member} reports {text!r}", lambda: text in finding() if text else not finding(), 60)

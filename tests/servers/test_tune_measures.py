@@ -7,7 +7,7 @@ import urllib.request
 import delays
 import pytest
 import relay
-from cluster import CALM_TICK
+from cluster import CALM_TICK, with_admin_ports
 from fixture import servers
 from isolated import Isolated
 from member import wait_for
@@ -21,15 +21,8 @@ def settings(said):
     return [line for line in said.splitlines() if line.startswith("ringkeeper.")]
 
 
-def with_admin_ports(ensemble, voters):
-    cluster = ensemble(voters, start=False, settings="admin.enableServer=true\nadmin.serverAddress=127.0.0.1\n")
-    for member, port in zip(cluster.members, servers.unused_ports(len(cluster.members)), strict=True):
-        member.settings, member.admin = f"admin.serverPort={port}\n", f"127.0.0.1:{port}"
-    return cluster.__enter__()
-
-
 def test_an_idle_server_has_no_writes_to_judge_by(ensemble, ringkeeper):
-    server = with_admin_ports(ensemble, 1)[1]
+    server = with_admin_ports(ensemble(1, start=False)).__enter__()[1]
     said = ringkeeper("tune", "--admin", server.admin, "--duration", "300ms")
     assert "(standalone): 0 writes" in said and "no writes to judge by" in said and "`ringkeeper bench`" in said
     assert "This host" not in said and not settings(said)
@@ -41,7 +34,7 @@ def test_an_idle_server_has_no_writes_to_judge_by(ensemble, ringkeeper):
 
 
 def test_variables_and_profiles_do_not_make_tune_measure(ensemble, ringkeeper, monkeypatch):
-    server = with_admin_ports(ensemble, 1)[1]
+    server = with_admin_ports(ensemble(1, start=False)).__enter__()[1]
     monkeypatch.setenv("RINGKEEPER_ADMIN", server.admin)
     assert "The servers, measured" in ringkeeper("tune", "--measure", "--duration", "100ms")
     monkeypatch.setenv("RINGKEEPER_PROFILE", "missing")
@@ -49,7 +42,7 @@ def test_variables_and_profiles_do_not_make_tune_measure(ensemble, ringkeeper, m
 
 
 def test_a_server_tells_anybody_each_setting_that_the_advice_depends_on(ensemble):
-    server = with_admin_ports(ensemble, 1)[1]
+    server = with_admin_ports(ensemble(1, start=False)).__enter__()[1]
     sources = "".join(it.read_text() for it in (servers.REPOSITORY / "src/tools/tune").glob("*.rs") if "tests" not in it.name)
     constants = dict(re.findall(r'const (\w+): &str = "(.*)";', sources))
     lookup = r'(?:member|server|it|leader)\.(?:setting|setting_is|number)\(([\w."]+)'
@@ -59,7 +52,7 @@ def test_a_server_tells_anybody_each_setting_that_the_advice_depends_on(ensemble
 
 
 def test_a_member_that_is_down_or_runs_apache_is_named(ensemble, ringkeeper):
-    cluster = with_admin_ports(ensemble, ["ringkeeper", "apache39", "ringkeeper"])
+    cluster = with_admin_ports(ensemble(["ringkeeper", "apache39", "ringkeeper"], start=False)).__enter__()
     cluster[3].stop()
     cluster.settle()
     said = ringkeeper("tune", "--admin", cluster[1].admin, "-s", cluster.hosts, "--duration", "300ms", "--connect-timeout", "30s")
