@@ -223,7 +223,8 @@ def test_the_connection_throttle(make):
 
 
 def test_a_weighted_throttle_counts_its_tokens_in_new_sessions(make):
-    server = make(settings="connection_throttle_tokens=2\nconnection_throttle_fill_time=3600000\nconnection_throttle_weight_enabled=true\n")[1]
+    server = make(settings="connection_throttle_tokens=2\nconnection_throttle_fill_time=3600000\n"
+                           "connection_throttle_weight_enabled=true\n")[1]
     with server.connect(), server.connect():
         with call(server, wire.frame(wire.connect_request())) as refused:
             assert is_closed(refused)
