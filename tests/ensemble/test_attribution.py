@@ -3,17 +3,14 @@
 The notes are read here by a decoder of this test's own, from the files alone.
 """
 
-import base64
 import contextlib
 import functools
-import hashlib
 import json
 import os
 import re
 import socket
 import struct
 import subprocess
-import urllib.error
 import urllib.request
 from unittest import mock
 
@@ -28,13 +25,7 @@ SCHEMES = ["x509", "sasl", "proven", "claimed"]
 EPHEMERAL_SEQUENTIAL, NODE_DELETED = 3, 2
 ADMIN = "admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort=0\naudit.enable=true\n"
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-
-def digest(login):
-    return base64.b64encode(hashlib.sha1(login.encode()).digest()).decode()
-
-
-SUPER_USER = f"DigestAuthenticationProvider.superDigest=super:{digest(f'super:{PASSWORD}')}\n"
+SUPER_USER = f"DigestAuthenticationProvider.superDigest=super:{wire.digest(f'super:{PASSWORD}')}\n"
 
 
 def note_files(member):
@@ -112,7 +103,7 @@ def check_notes(member, session, writes, knows=lambda _: True):
     for zxid, through, due in writes:
         told = writer(member, session, zxid)
         expect(told == (due if knows(through) else None), f"{member} blames {zxid:#x} of {due} on {told}")
-    secrets = ["secret", PASSWORD, digest(f"super:{PASSWORD}"), digest(f"user{member.sid}:secret")]
+    secrets = ["secret", PASSWORD, wire.digest(f"super:{PASSWORD}"), wire.digest(f"user{member.sid}:secret")]
     expect(not any(secret.encode() in data for secret in secrets for data in note_files(member)), f"{member} has noted a secret")
 
 
@@ -132,13 +123,9 @@ def command(member, session, password=PASSWORD, flags=()):
 
 def button(member, session, login=f"super:{PASSWORD}"):
     """The status of the console's route, and its answer."""
-    request = urllib.request.Request(f"http://{admin(member)}/api/end-session", json.dumps({"session": session, "now": True}).encode(),
-                                     {"Content-Type": "application/json", "Authorization": f"digest {login}"})
-    try:
-        with OPENER.open(request, timeout=60) as answer:
-            return answer.status, answer.read().decode()
-    except urllib.error.HTTPError as refusal:
-        return refusal.code, refusal.read().decode()
+    status, answer = servers.http_request(f"http://{admin(member)}/api/end-session", json.dumps({"session": session, "now": True}).encode(),
+                                          {"Content-Type": "application/json", "Authorization": f"digest {login}"}, 60)
+    return status, answer.decode()
 
 
 def check_history(member, session, writes):

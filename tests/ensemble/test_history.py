@@ -2,17 +2,15 @@
 
 import base64
 import contextlib
-import hashlib
 import json
 import signal
 import time
-import urllib.error
 import urllib.parse
-import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
-from cluster import Cluster
+from cluster import Cluster, with_admin_ports
+from desk import SUPER_DIGEST
 from member import Member, expect, wait_for
 
 import servers  # isort: skip
@@ -21,17 +19,10 @@ import wire  # isort: skip
 SUPER = "digest super:secret"
 
 
-def digest(login: str) -> str:
-    return f"{login.split(':')[0]}:{base64.b64encode(hashlib.sha1(login.encode()).digest()).decode()}"
-
-
 @contextlib.contextmanager
 def running(count: int, settings: str = "") -> Iterator[Cluster]:
-    settings = f"ringkeeper.shards=1\nringkeeper.pin=false\nDigestAuthenticationProvider.superDigest={digest('super:secret')}\n{settings}"
-    cluster = Cluster(["ringkeeper"] * count, tick=500, sync=20, init=20, calm=True, settings=settings)
-    for member, port in zip(cluster.members, servers.unused_ports(count), strict=True):
-        member.admin = port
-        member.settings = f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
+    settings = f"ringkeeper.shards=1\nringkeeper.pin=false\nDigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n{settings}"
+    cluster = with_admin_ports(Cluster(["ringkeeper"] * count, tick=500, sync=20, init=20, calm=True, settings=settings))
     with contextlib.closing(cluster):
         try:
             cluster.launch()
@@ -43,12 +34,7 @@ def running(count: int, settings: str = "") -> Iterator[Cluster]:
 
 
 def http(member: Member, path: str, login: str | None, body: bytes | None = None) -> tuple[int, bytes]:
-    request = urllib.request.Request(f"http://127.0.0.1:{member.admin}{path}", body, {"Authorization": login} if login else {})
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=120) as answer:
-            return answer.status, answer.read()
-    except urllib.error.HTTPError as refusal:
-        return refusal.code, refusal.read()
+    return servers.http_request(f"http://{member.admin}{path}", body, {"Authorization": login} if login else {})
 
 
 def ask(member: Member, route: str, login: str | None = None, **query: object) -> dict[str, Any]:
@@ -130,7 +116,7 @@ def test_who_may_see_it():
         client.create("/app")
         then = client.create("/app/key", b"secret")[1].czxid
         same(value(server, "/app/key", then), b"secret")
-        client.ask(wire.SET_ACL, "/app/key", wire.set_acl("/app/key", [(31, "digest", digest("ann:pw"))]))
+        client.ask(wire.SET_ACL, "/app/key", wire.set_acl("/app/key", [(31, "digest", "ann:" + wire.digest("ann:pw"))]))
         client.delete("/app/key")
         expect("RK2130" in str(value(server, "/app/key", then)), "its last ACL closes the past of a deleted znode")
         same([value(server, "/app/key", then, login) for login in ("digest ann:pw", SUPER)], [b"secret"] * 2)

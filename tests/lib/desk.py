@@ -1,16 +1,14 @@
 """An operator's commands against an `Ensemble` with admin ports."""
 
-import base64
-import hashlib
 import os
 import subprocess
-import urllib.error
-import urllib.request
 
+import wire
+from cluster import with_admin_ports
 from fixture import servers
 
 SUPER = {"RINGKEEPER_USER": "super", "RINGKEEPER_PASSWORD": "secret"}
-SUPER_DIGEST = "super:" + base64.b64encode(hashlib.sha1(b"super:secret").digest()).decode()
+SUPER_DIGEST = "super:" + wire.digest("super:secret")
 
 
 class Desk:
@@ -18,10 +16,8 @@ class Desk:
 
     def __init__(self, ensemble):
         self.ensemble = ensemble
-        for member, port in zip(ensemble.members, servers.unused_ports(len(ensemble.members)), strict=True):
-            member.admin = f"127.0.0.1:{port}"
-            member.settings += (f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
-                                f"DigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n")
+        for member in with_admin_ports(ensemble).members:
+            member.settings += f"DigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n"
         self.server = ",".join(it.where for it in ensemble.members)
         self.admin = ",".join(it.admin for it in ensemble.members)
         self.variables = {"RINGKEEPER_SERVER": self.server, "RINGKEEPER_ADMIN": self.admin, "XDG_CONFIG_HOME": str(ensemble.directory)}
@@ -45,12 +41,7 @@ def admin_key(data):
 
 
 def http(member, target, body=None):
-    request = urllib.request.Request(f"http://{member.admin}{target}", body, admin_key(member.data))
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=120) as answer:
-            return answer.status, answer.read()
-    except urllib.error.HTTPError as refusal:
-        return refusal.code, refusal.read()
+    return servers.http_request(f"http://{member.admin}{target}", body, admin_key(member.data))
 
 
 def metric(member, name):
