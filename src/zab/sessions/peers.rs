@@ -62,6 +62,16 @@ struct Row {
     is_unlisted: bool,
 }
 
+impl Row {
+    /// A link that newly shows ringkeeper is later than Apache's vote. One that is only still open may be earlier.
+    fn note_link(&mut self, ability: Ability) {
+        if self.voted == Ability::PlainZab && ability > Ability::PlainZab && ability != self.linked {
+            self.voted = Ability::Unknown;
+        }
+        self.linked = ability;
+    }
+}
+
 /// The members as they were last seen. In each question, `link` is what the open quorum link to that member has shown,
 /// and [`Ability::Unknown`] if there is none.
 #[derive(Clone, Debug, Default)]
@@ -85,14 +95,15 @@ impl Peers {
             Evidence::Link { ability: Ability::Unknown, .. } => {}
             Evidence::Link { server, ability, keeps_tls_ports } => {
                 let row = self.rows.entry(server).or_default();
-                (row.linked, row.is_unlisted) = (ability, false);
+                row.note_link(ability);
+                row.is_unlisted = false;
                 row.drops_tls_ports = keeps_tls_ports.map_or(row.drops_tls_ports, |keeps| !keeps);
             }
             Evidence::Lease { terms, view } => {
                 self.are_all_leased = terms.is_some_and(|terms| !terms.is_mixed);
                 // The leader sets this flag only if every voter is `Full`. Otherwise it is unknown which are not.
                 match terms.is_some_and(|terms| terms.has_keeper_writes) {
-                    true => view.voters().for_each(|id| self.rows.entry(id).or_default().linked = Ability::Full),
+                    true => view.voters().for_each(|id| self.rows.entry(id).or_default().note_link(Ability::Full)),
                     false => self.rows.values_mut().for_each(|row| row.linked = Ability::Unknown),
                 }
             }
@@ -158,10 +169,22 @@ mod tests {
     }
 
     #[test]
-    fn apaches_vote_outweighs_earlier_links_in_any_order() {
+    fn apaches_vote_outweighs_earlier_links() {
         assert_eq!(answers(&[vote(false)], Unknown), (true, true, PlainZab));
         assert_eq!(answers(&[linked(Full), vote(false)], Unknown), (true, true, PlainZab));
-        assert_eq!(answers(&[vote(false), linked(Full)], Unknown), (true, true, PlainZab));
+        assert_eq!(answers(&[linked(Full), vote(false), linked(Full)], Unknown), (true, true, PlainZab));
+    }
+
+    #[test]
+    fn a_migration_is_noticed_without_a_new_vote() {
+        assert_eq!(answers(&[vote(false), linked(Full)], Unknown), (false, true, Full));
+        let view = &View::parse("server.2=host:2888:3888:participant").unwrap();
+        let lease = |has_keeper_writes| Evidence::Lease {
+            terms: Some(AnswerTerms { has_keeper_writes, ..AnswerTerms::default() }),
+            view,
+        };
+        assert_eq!(answers(&[vote(false), lease(false), lease(true)], Unknown), (false, true, Full));
+        assert_eq!(answers(&[lease(true), vote(false), lease(true)], Unknown), (true, true, PlainZab));
     }
 
     #[test]
