@@ -164,7 +164,8 @@ fn share_out(sessions: Vec<Opened>, args: &Run, plan: &Plan) -> Result<Vec<(Clie
         states.push(plan.new_conn_state(id as u32));
     }
     let with_loop = |(sessions, states)| {
-        // Only the body of a failed multi is read, at 13 bytes for each operation. Copying large values would slow the load.
+        // Only the body of a failed multi is read, at 13 bytes for each operation.
+        // Copying large values would slow the load.
         let mut client_loop = ClientLoop::new(sessions, 64 << 10)?;
         // No request shall wait for an allocation.
         for conn in &mut client_loop.clients.conns {

@@ -4,7 +4,6 @@ import os
 import re
 import subprocess
 import urllib.request
-from pathlib import Path
 
 import pytest
 from fixture import servers

@@ -10,8 +10,8 @@
 //! it makes the synchronized transactions durable, and then currentEpoch (ZOOKEEPER-3911, 4643, 4646, 4685).
 //!
 //! A lease is requested and granted with a REVALIDATE for `SessionId::NONE`, with `RequestTerms` or `AnswerTerms`.
-//! The learner sends the leader one summary of its touches. The leader then relays touches to a learner that votes, so that
-//! session timeouts survive an election (`sessions/touch_record.rs`).
+//! The learner sends the leader one summary of its touches. The leader then relays touches to a learner that votes,
+//! so that session timeouts survive an election (`sessions/touch_record.rs`).
 //!
 //! In a handover, the leader asks its successor to get ready (PREPARE), sends it each session's location (LOCATIONS),
 //! and announces the next epoch.

@@ -108,7 +108,7 @@ pub struct Ensemble<'a> {
     pub quorum_confirmed_at: Instant,
     /// Whether the voters that satisfy a predicate form a quorum.
     pub is_quorum: &'a dyn Fn(Voters<'_>) -> bool,
-    /// No learner is known to lack [`Ability::Full`](super::Ability::Full).
+    /// No learner is known to lack leases.
     pub all_share_touches: bool,
     /// Every member that may be serving clients, also an absent one, is known to have leases.
     pub are_all_leased: bool,
