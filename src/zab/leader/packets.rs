@@ -41,14 +41,13 @@ impl Leader {
         out: &mut Vec<LeaderEffect>,
     ) -> Result<(), LearnerFault> {
         let epoch_zxid = self.epoch_zxid();
+        let last_sent = self.last_proposed.max(epoch_zxid);
         let Some(learner) = self.learners.get_mut(link) else { return Ok(()) };
         learner.stage.check_packet_allowed(packet.kind)?;
         match packet.kind {
             PacketKind::FollowerInfo | PacketKind::ObserverInfo => return self.on_info(link, &packet, now, out),
             PacketKind::AckEpoch => return self.on_ack_epoch(link, &packet, now, out),
-            PacketKind::Ack if packet.zxid > self.last_proposed.max(epoch_zxid) => {
-                return Err(LearnerFault::AckAhead);
-            }
+            PacketKind::Ack if packet.zxid > last_sent => return Err(LearnerFault::AckAhead),
             // The ACK of NEWLEADER. NEWLEADER is queued behind the synchronization data (the backlog). If that is still
             // being sent, the learner cannot have received NEWLEADER.
             PacketKind::Ack if learner.stage == LinkStage::Syncing && packet.zxid == epoch_zxid => {
@@ -68,7 +67,7 @@ impl Leader {
                 if learner.stage == LinkStage::Live {
                     // Also consume the ACKs that directly follow in the input.
                     let highest = learner.take_acks();
-                    if highest > self.last_proposed.max(epoch_zxid) {
+                    if highest > last_sent {
                         return Err(LearnerFault::AckAhead);
                     }
                     learner.acked = learner.acked.max(highest);
@@ -82,10 +81,8 @@ impl Leader {
             }
             // Every learner answers, but only a voter could take over with a better tree.
             TREE_COMPARED => {
-                let answer = packet.data.unwrap_or_default();
-                out.extend(
-                    learner.role.votes().then_some(LeaderEffect::TreeCompared { voter: learner.server, answer }),
-                );
+                let (voter, answer) = (learner.server, packet.data.unwrap_or_default());
+                out.extend(learner.role.votes().then_some(LeaderEffect::TreeCompared { voter, answer }));
                 return Ok(());
             }
             // The learner's table of each session's last activity.

@@ -184,9 +184,7 @@ impl Member {
             LearnerEffect::Prepare if handler.clients.is_shutting_down() => {}
             LearnerEffect::Prepare => self.epoch_change.agree_to_lead(ensemble.settings.me, &following.learner, cx),
             // In a handover, the successor learns which member each session's client is connected to.
-            LearnerEffect::SessionLocations(locations) => {
-                take_session_locations(&locations, ensemble.settings.me, cx.core)
-            }
+            LearnerEffect::SessionLocations(list) => take_session_locations(&list, ensemble.settings.me, cx.core),
             LearnerEffect::Announced { epoch, successor } => {
                 handler.on_announced(Epoch(epoch), successor)?;
                 self.restart_role(Epoch(epoch), successor, cx);
