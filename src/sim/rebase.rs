@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ringkeeper_machines::replica::{
-    self, BootError, BootMedia, Effects, JournalRange, RangeNews, Replica, SnapshotSettings, State, StretchOrder, boot,
+    self, BootError, BootMedia, Effects, JournalRange, RangeNews, RangeOrder, Replica, SnapshotSettings, State, boot,
 };
 use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_state::mail::{AnswerKind, Connect, Submit, ToReplica, ToShard};
@@ -453,7 +453,7 @@ fn range(disk: &Disk, after: i64, through: i64, bytes_max: u64) -> Option<Vec<i6
     let journal = ringkeeper_state::snapshot::read_head(media.read_snapshot(newest).unwrap()).unwrap().journal;
     let link = ringkeeper_wire::base::LinkId(1);
     let segments = disk.segment_ids();
-    let mut range = JournalRange::new(StretchOrder {
+    let mut range = JournalRange::new(RangeOrder {
         link,
         journal,
         segments,

@@ -44,8 +44,8 @@ use member::{Member, Turn};
 pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
     BackupFacts, BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, JournalRange, NewEnsemble,
-    NoMedia, NoRecovery, OldPurge, REPAIR, RangeEffect, RangeNews, Rebuilt, ReloadOrder, ReloadResult, State,
-    StretchOrder, Survivor, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
+    NoMedia, NoRecovery, OldPurge, REPAIR, RangeEffect, RangeNews, RangeOrder, Rebuilt, ReloadOrder, ReloadResult,
+    State, Survivor, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
 };
 use ringkeeper_state::journal::{DiskEffect, DiskNews, JournalProgress};
 use ringkeeper_state::mail::metrics::Metrics;

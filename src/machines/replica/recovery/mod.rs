@@ -24,5 +24,5 @@ pub use old_purges::{OldPurge, check_old_purge};
 pub(super) use proof::{EpochDamage, highest_known_epochs};
 pub use proof::{verify_epochs, verify_journal};
 pub(super) use range::put_committed;
-pub use range::{JournalRange, RangeEffect, RangeNews, StretchOrder};
+pub use range::{JournalRange, RangeEffect, RangeNews, RangeOrder};
 pub use rebuild::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};

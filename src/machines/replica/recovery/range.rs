@@ -30,7 +30,7 @@ use super::BootMedia;
 
 /// The range of the journal that a learner lacks.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StretchOrder {
+pub struct RangeOrder {
     /// The learner's link, which also identifies the range.
     pub link: LinkId,
     /// The journal's id.
@@ -49,7 +49,7 @@ pub struct StretchOrder {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RangeEffect {
     /// Check whether the range can be read; answered by [`RangeNews::Proven`] or [`RangeNews::Refused`].
-    Read(StretchOrder),
+    Read(RangeOrder),
     /// The next chunk; answered by [`RangeNews::Chunk`] or [`RangeNews::Broken`].
     ReadOn { link: LinkId },
     /// The range is not wanted any more. Later news of it is ignored.
@@ -82,7 +82,7 @@ pub(crate) fn put_committed(out: &mut Vec<u8>, zxid: Zxid, record: Bytes) {
 
 /// One range being read. Runs on a thread that may block.
 pub struct JournalRange {
-    order: StretchOrder,
+    order: RangeOrder,
     /// The read position in the journal. Restarted for the second pass.
     walk: Walk,
     stage: Stage,
@@ -124,7 +124,7 @@ enum RangeError {
 }
 
 impl JournalRange {
-    pub fn new(order: StretchOrder) -> JournalRange {
+    pub fn new(order: RangeOrder) -> JournalRange {
         let walk = Walk::new(order.journal, order.segments.clone());
         JournalRange { order, walk, stage: Stage::Searching { has_earlier_record: false }, chunk: Vec::new() }
     }
@@ -178,7 +178,7 @@ impl JournalRange {
 
     /// Returns true once the whole range has been found in the journal.
     fn continue_first_pass(&mut self, media: &dyn BootMedia) -> Result<bool, RangeError> {
-        let StretchOrder { after, through, bytes_max, .. } = self.order;
+        let RangeOrder { after, through, bytes_max, .. } = self.order;
         // A learner at the beginning of an epoch has all transactions of the epochs before it.
         let is_epoch_start = after.counter() == 0 && after > Zxid::ZERO;
         let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
@@ -230,7 +230,7 @@ impl JournalRange {
 
     /// Continues filling the chunk. Returns `Some(is_last)` once the chunk is ready to send.
     fn fill_chunk(&mut self, media: &dyn BootMedia) -> Result<Option<bool>, RangeError> {
-        let StretchOrder { after, through, .. } = self.order;
+        let RangeOrder { after, through, .. } = self.order;
         let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
         let mut scanned_bytes = 0;
         while scanned_bytes < STEP_BYTES {

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::replica::{Effects, RangeEffect, RangeNews, ReadEffect, StretchOrder};
+use crate::replica::{Effects, RangeEffect, RangeNews, RangeOrder, ReadEffect};
 use bytes::Bytes;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
@@ -230,7 +230,7 @@ impl LearnerSync {
 
     /// The range from `after` to the transactions in memory, if the journal may have it. It is sent only if it is
     /// smaller than `factor` times a snapshot.
-    fn plan_journal_read(&self, link: LinkId, after: Zxid, factor: f64, cx: &Context<'_>) -> Option<StretchOrder> {
+    fn plan_journal_read(&self, link: LinkId, after: Zxid, factor: f64, cx: &Context<'_>) -> Option<RangeOrder> {
         let core = &*cx.core;
         let through = self.committed_log.oldest().unwrap_or(self.committed_log.last());
         let segments = core.journal().segments_from(after);
@@ -241,19 +241,19 @@ impl LearnerSync {
         // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
         let snapshot_bytes = stream::bytes(core.tree(), core.session_table().len());
         let bytes_max = if factor == 0.0 { u64::MAX } else { (snapshot_bytes as f64 * factor) as u64 };
-        Some(StretchOrder { link, journal: core.journal().id(), segments, after, through, bytes_max })
+        Some(RangeOrder { link, journal: core.journal().id(), segments, after, through, bytes_max })
     }
 
     /// Starts reading a range. Nothing is sent until the reader has verified it. Later commits are queued for the
     /// learner at once, so that there is no gap after the range.
     fn start_journal_read(
         &mut self,
-        order: StretchOrder,
+        order: RangeOrder,
         first: Packet,
         learners: &mut Learners,
         cx: &mut Context<'_>,
     ) -> Option<Zxid> {
-        let StretchOrder { link, after, through, bytes_max, .. } = order;
+        let RangeOrder { link, after, through, bytes_max, .. } = order;
         admit_sync(link, SyncKind::Diff, learners, cx)?;
         self.journal_reads.insert(link, order.segments[0]);
         self.awaiting_first_read.insert(link);

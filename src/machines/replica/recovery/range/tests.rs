@@ -8,7 +8,7 @@ use ringkeeper_wire::base::{LinkId, Zxid};
 use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::codec::peer_stream::cut;
 
-use super::{JournalRange, RangeNews, StretchOrder};
+use super::{JournalRange, RangeNews, RangeOrder};
 use crate::replica::{BootMedia, NoMedia};
 
 /// A disk with nothing but a journal on it, written by the real writer.
@@ -48,8 +48,8 @@ impl Disk {
         Disk(written)
     }
 
-    fn order(&self, after: i64, through: i64, bytes_max: u64) -> StretchOrder {
-        StretchOrder {
+    fn order(&self, after: i64, through: i64, bytes_max: u64) -> RangeOrder {
+        RangeOrder {
             link: LinkId(3),
             journal: self.0.journal.id(),
             segments: self.0.journal.segments_from(Zxid(after)),
