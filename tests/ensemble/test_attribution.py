@@ -4,15 +4,12 @@ The notes are read here by a decoder of this test's own, from the files alone.
 """
 
 import contextlib
-import functools
 import json
 import os
 import re
-import socket
 import struct
 import subprocess
 import urllib.request
-from unittest import mock
 
 from cluster import CALM_TICK, Cluster, servers
 from member import expect, wait_for
@@ -69,8 +66,8 @@ def writer(member, session, zxid):
 
 def move(client, member, address):
     """Takes the session to `member`, as a client at `address`."""
-    with mock.patch("socket.create_connection", functools.partial(socket.create_connection, source_address=(address, 0))):
-        client.connect(member.address)
+    client.source = address
+    client.connect(member.address)
 
 
 def log_in(client, login):
