@@ -62,8 +62,7 @@ STEPS = [
     ensemble("faults", SYSTEM, f"faults --seconds {os.environ.get('RINGKEEPER_FAULT_SECONDS', '100')}", "system"),
     ensemble("ensemble", SYSTEM, "basics", "system kerberos"),
     suite("install", SYSTEM, "python3 tests/install/run.py", "system debian jars39 sasl installing"),
-    pytest("servers", DEFAULT, "tests/servers -m 'not system' -k 'not upgrade_from_the_last' "
-           "--ignore-glob '*/test_watch_*.py'",
+    pytest("servers", DEFAULT, "tests/servers -m 'not system' -k 'not last_release' --ignore-glob '*/test_watch_*.py'",
            "tools debian jars39"),
     suite("hostile", SYSTEM, "python3 tests/hostile/run.py", "system debian"),
     suite("operate", SYSTEM, "python3 tests/operate/run.py", "system debian jars39 kazoo cclient monitoring"),
@@ -145,8 +144,9 @@ STEPS += [
       for name, part in [("migration", "interrupted"), ("migration-end", "finishing"), ("runbooks", "runbooks")]),
     replace(pytest("kerberos-migration", NIGHTLY, "tests/interop/test_kerberos_migration.py", "system debian jars39 kerberos pykerberos"),
             on_lto=True),
+    # A test that builds the last release has `last_release` in its name. That build takes too long for the other sizes.
     pytest("take-over-long", NIGHTLY, "tests/install/test_take_over.py -k 'last_release or a_kill'", "tools debian jars39"),
-    pytest("passwords-last-release", NIGHTLY, "tests/servers/test_session_passwords.py -k upgrade_from_the_last", ""),
+    pytest("servers-last-release", NIGHTLY, "tests/servers -k last_release", ""),
     replace(pytest("access-libraries", NIGHTLY, "tests/servers/access_libraries.py", "debian jars39 cclient goclient chdb"), on_lto=True),
     replace(pytest("access-suggestions", NIGHTLY, "tests/servers/access_suggestions.py", "debian jars39 sasl discovery hadoop flink"),
             on_lto=True),
@@ -195,7 +195,7 @@ def nightly_job(step: Step) -> str:
         return "nightly-aarch64"
     if "kubernetes" in step.needs:
         return "nightly-kubernetes"
-    if step.name in ("rehearsal", "upgrades", "passwords-last-release"):
+    if step.name in ("rehearsal", "upgrades", "servers-last-release"):
         return "nightly-upgrades"
     suffix = step.name.rpartition("-")[2]
     return f"nightly-{suffix}" if suffix in ("lto", "long") else "nightly-other"

@@ -128,7 +128,7 @@ class Runs(InFolder):
         gate = {"cluster", "simulation", "elections", "fuzz", "models", "accidents", *(step.name for step in GATE)}
         self.assertEqual([step.name for step in steps.choose(steps.STEPS, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
                          ["rehearsal", "kernels", *steps.GROUPS["kubernetes"],
-                          "publishing", "aarch64", "migration", "migration-end", "runbooks", "passwords-last-release",
+                          "publishing", "aarch64", "migration", "migration-end", "runbooks", "servers-last-release",
                           "access-libraries",
                           "access-suggestions", "access-standbys",
                           "porcupine", "storm", "learners", "packages", "upgrades", "locks", "first-command",
