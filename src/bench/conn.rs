@@ -115,7 +115,7 @@ impl Conn {
     }
 
     /// Takes the next reply or watch event from `frames`. Skips the replies to pings.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn next_message<'a>(&mut self, frames: &mut Frames<'a>) -> Result<Option<Message<'a>>, String> {
         loop {
             let frame = match frames.first.take() {

@@ -100,7 +100,8 @@ impl Replica {
     /// Records that this turn's requests were ordered by `now`, to time the stages of writes. The replica cannot
     /// measure that itself, because it gets one timestamp per turn. Optional.
     pub fn on_ordered(&mut self, now: Instant) {
-        self.core.time_validation(now);
+        let proposed = self.core.proposed();
+        self.core.telemetry_mut().stages.on_validated(proposed, now);
     }
 
     /// The last slow requests of this server's clients, oldest first.

@@ -3,6 +3,7 @@
 
 use ringkeeper_state::mail::RequestKind;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid, Zxid, limits};
+use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply;
 
@@ -58,11 +59,19 @@ impl ReplyHandler<'_> {
         schedule_send(c, out);
     }
 
-    /// Charges a reply to the turn's budget, and then calls [`ReplyHandler::record_replies`].
+    /// Charges a reply of `bytes` to the turn's budget, and then calls [`ReplyHandler::record_replies`].
     #[inline(always)]
-    pub(crate) fn charge_and_record(&mut self, conn: ConnId, reply_stats: ReplyStats, now: Now, out: &mut Effects) {
-        self.clients.budget.charge(budget::cost_of_bytes(reply_stats.bytes));
-        self.record_replies(conn, &reply_stats, now, out);
+    pub(crate) fn charge_and_record(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        bytes: usize,
+        error: Option<ErrorCode>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        self.clients.budget.charge(budget::cost_of_bytes(bytes.saturating_sub(LENGTH_BYTES)));
+        self.record_replies(conn, &ReplyStats::single(meta, bytes, error), now, out);
     }
 
     /// Adds one or more written replies to the statistics of the shard and the connection, and has them sent. The

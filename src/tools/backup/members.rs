@@ -30,7 +30,7 @@ pub(super) struct MemberArgs {
 
     /// Whether --server comes from a flag, a variable or a profile. The parser of profiles sets it.
     #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
-    server_is_named: bool,
+    pub(super) server_is_named: bool,
 
     #[command(flatten)]
     ensemble: EnsembleArgs,

@@ -64,37 +64,7 @@ pub(super) struct RestoreArgs {
     ignore_digest: bool,
 
     #[command(flatten)]
-    is_server_named: IsServerNamed,
-
-    // This must follow `is_server_named`, because parsing it removes `--server` from clap's matches.
-    #[command(flatten)]
     members: MemberArgs,
-}
-
-/// Whether a flag, a variable or a profile has set `--server`. A profile does so by changing the default.
-#[derive(Clone, Copy, Debug)]
-struct IsServerNamed(bool);
-
-impl clap::FromArgMatches for IsServerNamed {
-    fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
-        let is_usual =
-            matches.get_one::<String>("server").is_none_or(|it| it == ringkeeper_remote::ConnectArgs::DEFAULT_SERVER);
-        Ok(IsServerNamed(!is_usual || matches.value_source("server") != Some(clap::parser::ValueSource::DefaultValue)))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|new| *self = new)
-    }
-}
-
-impl clap::Args for IsServerNamed {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        command
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        command
-    }
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Outcome {
@@ -201,7 +171,7 @@ fn subtree(args: &RestoreArgs, top: &str, members: &Members) -> Outcome {
     znodes.extend(upwards(&top).skip(1).flat_map(|ancestor| contents.subtree(ancestor, Some(0))));
     drop(contents);
     let flags = RestoreFlags { yes: args.yes, dry_run: args.dry_run, only_missing: args.only_missing };
-    restore_subtree(&members.ensemble, args.is_server_named.0, &top, znodes, flags)
+    restore_subtree(&members.ensemble, args.members.server_is_named, &top, znodes, flags)
 }
 
 fn unchanged(why: impl Into<CommandError>) -> CommandError {

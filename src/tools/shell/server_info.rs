@@ -53,8 +53,8 @@ pub(super) struct ServerInfo {
     members: Vec<PeerAddress>,
     /// The connection options and the address of the admin port, if one was found.
     console: Option<(Options, String)>,
-    /// The value of `--admin`.
-    admin_list: Option<String>,
+    /// `None` if `--admin` is malformed.
+    ensemble: Option<Ensemble>,
 }
 
 impl ServerInfo {
@@ -76,15 +76,16 @@ impl ServerInfo {
         // Prefer the addresses in `--server`, unless the ensemble's member list has more.
         let members =
             if listed.len() > options.servers.len() { Vec::from_iter(listed) } else { options.servers.clone() };
+        let ensemble = shell.ensemble().ok();
         let console = match &shell.admin {
             Some(list) => {
-                let chosen = shell.ensemble().and_then(|it| it.choose());
-                let admin = chosen.map_or_else(|_| list.split(',').take(1).collect(), |it| it.to_string());
+                let chosen = ensemble.as_ref().and_then(|it| it.choose().ok());
+                let admin = chosen.map_or_else(|| list.split(',').take(1).collect(), |it| it.to_string());
                 Some((shell.options.clone(), admin))
             }
             None => guess_console(&options, &server),
         };
-        ServerInfo { members, options, console, admin_list: shell.admin.clone() }
+        ServerInfo { members, options, console, ensemble }
     }
 
     pub(super) fn has_console(&self) -> bool {
@@ -121,7 +122,7 @@ impl ServerInfo {
     pub(super) fn monitor(&self) -> Option<Partial<(String, String)>> {
         let (options, admin) = self.console.as_ref()?;
         let (first, anonymous) = (AdminAddress::parse(admin).ok()?, anonymous_options(options));
-        let ensemble = Ensemble::new(options.clone(), self.admin_list.as_deref()).ok()?;
+        let ensemble = self.ensemble.as_ref()?;
         let ask = |options, admin: &AdminAddress| {
             let figures = http::request_logged_in(options, &admin.to_string(), "GET", "/commands/monitor").ok()?;
             let lines = figures.as_object()?.iter().map(|(name, value)| format!("zk_{name}\t{value}\n"));

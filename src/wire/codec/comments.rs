@@ -53,7 +53,8 @@ impl VoteText {
 
     /// Whether the text is this list, without any comment.
     pub fn is_only(&self, list: &str) -> bool {
-        *self == VoteText::of_list(list)
+        let VoteText { is_withdrawn, is_prepared, stands, awaits, invites, list: own_list } = self;
+        own_list == list && !is_withdrawn && !is_prepared && stands.is_none() && awaits.is_empty() && invites.is_empty()
     }
 }
 

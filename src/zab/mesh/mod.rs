@@ -76,7 +76,7 @@ pub enum MeshEffect {
     /// mesh has assigned.
     Notification {
         from: ServerId,
-        notification: Notification,
+        notification: Box<Notification>,
         /// It had an identity trailer, which Apache never sends.
         has_trailer: bool,
     },
@@ -386,7 +386,7 @@ impl Mesh {
                     }
                     let has_trailer = IdentityTrailer::is_in_notification(payload);
                     match Notification::decode(payload) {
-                        Ok(notification) => out.push(MeshEffect::Notification { from, notification, has_trailer }),
+                        Ok(it) => out.push(MeshEffect::Notification { from, notification: Box::new(it), has_trailer }),
                         Err(fault) => decode_error = Some(fault),
                     }
                 }

@@ -278,7 +278,8 @@ fn outside_an_election_nobody_is_dialled_without_need() {
 fn an_unfinished_message_waits_for_its_rest_and_many_come_at_once() {
     let mut member = harness();
     member.accepted(1);
-    let delivered = MeshEffect::Notification { from: ServerId(3), notification: notification(), has_trailer: false };
+    let delivered =
+        MeshEffect::Notification { from: ServerId(3), notification: notification().into(), has_trailer: false };
     let mut all = preamble(3, Some(("zk3", 3003))).to_vec();
     all.extend_from_slice(&notification().encode());
     all.extend_from_slice(&notification().encode());
@@ -327,7 +328,7 @@ fn an_unknown_peer_with_a_negative_id_gets_another_and_is_dialled_back_at_its_ow
         assert_eq!(member.bytes(accepted, &preamble(-7, Some(("h", 5)))), [close(accepted), back]);
         member.connected(dialled);
         let delivered =
-            MeshEffect::Notification { from: ServerId(id), notification: notification(), has_trailer: false };
+            MeshEffect::Notification { from: ServerId(id), notification: notification().into(), has_trailer: false };
         assert_eq!(member.bytes(dialled, &notification().encode()), [delivered]);
         assert_eq!(member.send(id, "a"), [send(dialled, "a")]);
     }

@@ -127,11 +127,6 @@ impl Core {
         self.telemetry.log_throttle.allow(now)
     }
 
-    #[inline]
-    pub(crate) fn time_validation(&mut self, now: Instant) {
-        self.telemetry.stages.on_validated(self.zxids.proposed, now);
-    }
-
     pub(crate) fn telemetry(&self) -> &Telemetry {
         &self.telemetry
     }

@@ -224,10 +224,14 @@ impl Core {
         self.sessions.new_id()
     }
 
-    /// Keeps this server from issuing the id again. If the session `is_new`, and its id is in this server's range but
-    /// was not issued here, another server is using the same range.
-    pub(crate) fn note_session_id(&mut self, session: SessionId, is_new: bool) {
-        if is_new { self.sessions.ids.note_new(session) } else { self.sessions.ids.note(session) }
+    /// Keeps this server from issuing the id again.
+    pub(crate) fn note_session_id(&mut self, session: SessionId) {
+        self.sessions.ids.note(session);
+    }
+
+    /// The same for an id that was just issued, which also shows whether another server uses this server's range.
+    pub(crate) fn note_new_session_id(&mut self, session: SessionId) {
+        self.sessions.ids.note_new(session);
     }
 
     /// Adds the session that this server's next proposal creates.

@@ -26,6 +26,9 @@ pub(crate) enum Step {
     ReviewSecret,
 }
 
+// Every write moves several steps through the queue, so a rare effect with large contents must box them.
+const _: () = assert!(size_of::<Step>() <= 96);
+
 impl Step {
     /// The znode that the step will probably look up.
     fn path(&self) -> Option<&[u8]> {

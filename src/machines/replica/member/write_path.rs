@@ -442,7 +442,7 @@ fn open_learners_session(link: LinkId, creation: &Submit, cx: &mut Context<'_>) 
     let session = creation.session;
     let default_min_timeout_ms = core.settings().tick_ms as i32 * 2;
     let timeout_ms = Reader::new(&creation.body).i32().unwrap_or(default_min_timeout_ms);
-    core.note_session_id(session, true);
+    core.note_new_session_id(session);
     core.add_session(session, timeout_ms);
     core.set_owner(session, Some(Owner::Learner(link)));
     let (zxid, changes) = core.propose(session, creation.xid, &Admitted::create_session(timeout_ms), cx.now);

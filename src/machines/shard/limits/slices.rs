@@ -175,7 +175,7 @@ impl ReadHandler<'_> {
             c.output.extend_from_slice(&reply);
         }
         c.output.extend_from_slice(&events);
-        self.replies().charge_and_record(conn, ReplyStats::single(&meta, bytes, None), now, out);
+        self.replies().charge_and_record(conn, &meta, bytes, None, now, out);
         None
     }
 }

@@ -102,7 +102,7 @@ impl ReadHandler<'_> {
             reply::reply(output, meta.xid, self.committed.applied, error, |_| {});
         }
         let bytes = output.len() - start;
-        self.replies().charge_and_record(conn, ReplyStats::single(&meta, bytes, error), now, out);
+        self.replies().charge_and_record(conn, &meta, bytes, error, now, out);
         None
     }
 

@@ -24,7 +24,6 @@ use crate::shard::committed::Committed;
 use crate::shard::handlers::ReadHandler;
 use crate::shard::limits::budget::{Cost, ENTRY_COST, SORT_COST};
 use crate::shard::limits::slices::LongRequest;
-use crate::shard::reports::counters::ReplyStats;
 
 /// An upper bound for the size of a reply's header, the parent's stat and the list lengths.
 const REPLY_OVERHEAD_BYTES: usize = 128;
@@ -149,7 +148,7 @@ impl ReadHandler<'_> {
             Ok(())
         });
         let bytes = c.output.len() - start;
-        self.replies().charge_and_record(conn, ReplyStats::single(&meta, bytes, outcome.err()), now, out);
+        self.replies().charge_and_record(conn, &meta, bytes, outcome.err(), now, out);
         None
     }
 }

@@ -25,7 +25,6 @@ use crate::shard::committed::Committed;
 use crate::shard::handlers::ReadHandler;
 use crate::shard::limits::budget::{self, Cost, ENTRY_COST};
 use crate::shard::limits::slices::{ListReply, LongRequest, PartialReply};
-use crate::shard::reports::counters::ReplyStats;
 use crate::shard::writes::rejection::Rejection;
 use crate::shard::{Effects, schedule_send};
 
@@ -81,9 +80,7 @@ impl ReadHandler<'_> {
             // The path may be a virtual znode below `/keeper`.
             Served::Now { bytes, error: Some(ErrorCode::NoNode) }
                 if self.replace_reply_if_virtual(conn, (meta, request), bytes, now, out) => {}
-            Served::Now { bytes, error } => {
-                self.replies().charge_and_record(conn, ReplyStats::single(meta, bytes, error), now, out)
-            }
+            Served::Now { bytes, error } => self.replies().charge_and_record(conn, meta, bytes, error, now, out),
             Served::InSlices => {
                 self.continue_long_request(conn, now, out);
                 if self.clients.conns.get(conn).is_some_and(|c| c.long_request.is_some()) {
@@ -109,7 +106,7 @@ impl ReadHandler<'_> {
         let (start, error) = (c.output.len(), ErrorCode::MarshallingError);
         Rejection::of_request(meta.op.code(), record.rest(), error).write(c, meta.xid, self.committed.applied);
         let bytes = c.output.len() - start;
-        self.replies().charge_and_record(conn, ReplyStats::single(meta, bytes, Some(error)), now, out);
+        self.replies().charge_and_record(conn, meta, bytes, Some(error), now, out);
     }
 
     fn serve_ping(&mut self, conn: ConnId, meta: &RequestMeta, now: Now, out: &mut Effects) {
@@ -117,7 +114,7 @@ impl ReadHandler<'_> {
         let start = c.output.len();
         reply::reply(&mut c.output, Xid::PING, self.committed.applied, None, |_| {});
         let bytes = c.output.len() - start;
-        self.replies().charge_and_record(conn, ReplyStats::single(meta, bytes, None), now, out);
+        self.replies().charge_and_record(conn, meta, bytes, None, now, out);
     }
 
     /// Executes a request, and normally writes its reply. Four kinds of request are only started here, and the result

@@ -14,7 +14,6 @@ use ringkeeper_wire::codec::request::{SetWatches, WatchList};
 use super::serve::RequestMeta;
 use crate::shard::handlers::ReadHandler;
 use crate::shard::limits::budget::{Cost, WATCH_COST};
-use crate::shard::reports::counters::ReplyStats;
 use crate::shard::{Effects, schedule_send};
 
 pub(crate) fn check(table: &WatchTable, watcher: Watcher, path: &str, kind: i32) -> Result<(), ErrorCode> {
@@ -93,7 +92,7 @@ impl ReadHandler<'_> {
             return Some(rest);
         }
         reply::reply(&mut c.output, rest.meta.xid, self.committed.applied, None, |_| {});
-        self.replies().charge_and_record(conn, ReplyStats::single(&rest.meta, reply::HEAD_BYTES, None), now, out);
+        self.replies().charge_and_record(conn, &rest.meta, reply::HEAD_BYTES, None, now, out);
         None
     }
 

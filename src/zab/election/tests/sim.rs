@@ -299,7 +299,7 @@ impl World {
                 MeshEffect::Send { link, bytes } => self.send(id, link, &bytes),
                 MeshEffect::Close { link } => self.close(id, link),
                 MeshEffect::Notification { from, notification, .. } => {
-                    self.with_election(id, |election, out| election.on_notification(from, notification, now, out));
+                    self.with_election(id, |election, out| election.on_notification(from, *notification, now, out));
                 }
                 MeshEffect::Gone { voters } => {
                     self.with_election(id, |election, out| election.on_unreachable(voters, now, out));

@@ -99,7 +99,7 @@ impl Member {
             MeshEffect::Close { link } => self.close_link(link, cx.out),
             MeshEffect::Notification { from, notification, has_trailer } => {
                 self.note_vote(from, has_trailer);
-                self.on_notification(from, notification, cx);
+                self.on_notification(from, *notification, cx);
             }
             MeshEffect::Gone { voters } => {
                 cx.steps.election(|out| self.ensemble.voting.election_mut().on_unreachable(voters, cx.now.mono, out))

@@ -31,7 +31,11 @@ impl FollowHandler<'_> {
         let session = header.session;
         let core = &mut *cx.core;
         // A session from a synchronization is not new. This server may have issued its id before it lost its disk.
-        core.note_session_id(session, self.following.is_up_to_date());
+        if self.following.is_up_to_date() {
+            core.note_new_session_id(session);
+        } else {
+            core.note_session_id(session);
+        }
         core.add_leaders_session(header.zxid, session, timeout_ms, cx.now);
         if let Some(answer) = answer {
             core.set_owner(session, Some(Owner::Conn(answer.to)));
