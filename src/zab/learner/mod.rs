@@ -76,9 +76,10 @@ pub enum LearnerEffect {
         zxid: Zxid,
         record: Bytes,
     },
-    /// The oldest uncommitted proposal is committed.
+    /// The oldest uncommitted proposals are committed. Their zxids are consecutive.
     Commit {
-        zxid: Zxid,
+        first: Zxid,
+        last: Zxid,
     },
     /// INFORM: a proposal that is committed already.
     Inform {
@@ -393,9 +394,16 @@ impl Learner {
             }
             (_, PacketKind::Proposal | PacketKind::Inform) => return self.on_record(packet, out),
             (_, PacketKind::Commit) => {
-                out.push(LearnerEffect::Commit { zxid: packet.zxid });
-                // A fast path for the COMMITs that directly follow.
-                self.input.take_run(PacketKind::Commit, |zxid| out.push(LearnerEffect::Commit { zxid }));
+                // The COMMITs that directly follow share one effect.
+                let (mut first, mut last) = (packet.zxid, packet.zxid);
+                self.input.take_run(PacketKind::Commit, |zxid| {
+                    if last.0.checked_add(1) != Some(zxid.0) {
+                        out.push(LearnerEffect::Commit { first, last });
+                        first = zxid;
+                    }
+                    last = zxid;
+                });
+                out.push(LearnerEffect::Commit { first, last });
             }
             (_, PacketKind::CommitAndActivate | PacketKind::InformAndActivate) => {
                 return self.on_activate(&packet, now, out);

@@ -7,7 +7,7 @@ use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Instant, ServerId, Zxid, assert_stages};
 use ringkeeper_wire::codec::peer::{LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
-use super::{Learner, Summary};
+use super::{Learner, LearnerEffect, Summary};
 
 const GRID: &str = "             LEADERINFO   DIFF         TRUNC        SNAP         PROPOSAL     COMMIT       NEWLEADER    UPTODATE     PING         promised     truncated    settled      adopted
 Dialling     =            =            =            =            x            +            =            =            =            =            =            =            =
@@ -30,6 +30,19 @@ const NOW: Instant = Instant(0);
 #[test]
 fn the_grid_is_as_printed() {
     assert_stages(GRID, reach, name, handle);
+}
+
+#[test]
+fn only_consecutive_commits_share_an_effect() {
+    let zxids = [1, 2, 3, 5, 5, (1 << 32) + 1, (1 << 32) + 2, i64::MAX, i64::MIN];
+    let bytes = zxids.map(|zxid| Packet::bare_record(PacketKind::Commit, Zxid(zxid))).concat();
+    let mut out = Vec::new();
+    reach("Live").on_bytes(&bytes, NOW, &mut out);
+    let runs = out.iter().map(|effect| match effect {
+        LearnerEffect::Commit { first, last } => Vec::from_iter(first.0..=last.0),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(Vec::from_iter(runs), [&zxids[..3], &[5], &[5], &zxids[5..7], &[i64::MAX], &[i64::MIN]]);
 }
 
 /// Builds a learner in this stage.

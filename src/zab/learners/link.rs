@@ -193,11 +193,9 @@ impl LearnerLink {
     /// Takes the plain ACKs that come next, and returns the highest zxid of them. An ACK covers all earlier proposals,
     /// so the others add nothing.
     pub(crate) fn take_acks(&mut self) -> Zxid {
-        let mut highest = Zxid::NONE;
-        self.input.take_run(PacketKind::Ack, |zxid| {
-            highest = highest.max(zxid);
-            self.traffic.received += 1;
-        });
+        let (mut highest, mut count) = (Zxid::NONE, 0);
+        self.input.take_run(PacketKind::Ack, |zxid| (highest, count) = (highest.max(zxid), count + 1));
+        self.traffic.received += count;
         highest
     }
 

@@ -181,29 +181,16 @@ impl Steps {
         self.queue.iter().any(|step| matches!(step, Step::Leader(LeaderEffect::Commit { .. })))
     }
 
-    /// Takes the next step if it is a learner's commit. Commits often come in a row, and the caller handles them in one
+    /// Takes the next step if it is a leader's commit. Commits often come in a row, and the caller handles them in one
     /// loop.
-    #[inline]
-    pub(crate) fn pop_learners_commit(&mut self) -> Option<Zxid> {
-        let &Step::Learner(LearnerEffect::Commit { zxid }) = self.queue.front()? else { return None };
-        self.forget_front();
-        Some(zxid)
-    }
-
-    /// The same for a leader's commit.
     #[inline]
     pub(crate) fn pop_leaders_commit(&mut self) -> Option<(Zxid, Bytes)> {
         let Step::Leader(LeaderEffect::Commit { zxid, record }) = self.queue.front_mut()? else { return None };
         let commit = (*zxid, std::mem::take(record));
-        self.forget_front();
-        Some(commit)
-    }
-
-    /// Removes the next step without the cost of its destructor. The step must own no memory.
-    #[inline(always)]
-    fn forget_front(&mut self) {
+        // The step owns no memory now, so its destructor is saved.
         std::mem::forget(self.queue.pop_front());
         self.prefetched = self.prefetched.saturating_sub(1);
+        Some(commit)
     }
 
     /// Takes the next step. If the queue is long, first prefetches the znodes that the upcoming steps will look up.

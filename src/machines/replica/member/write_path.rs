@@ -399,15 +399,13 @@ pub(super) fn commit_on_leader(zxid: Zxid, record: Bytes, learner_sync: &mut Lea
 }
 
 impl FollowHandler<'_> {
-    /// (9) The leader's COMMIT of `first`, and those that directly follow it.
+    /// (9) The leader's COMMITs from `first` to `last`.
     #[inline]
-    pub(super) fn on_commit_packets(&mut self, first: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
-        let mut next = Some(first);
-        while let Some(zxid) = next {
+    pub(super) fn on_commit_packets(&mut self, first: Zxid, last: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        for zxid in (first.0..=last.0).map(Zxid) {
             cx.core.count(Counter::LearnerCommitReceivedCount);
             self.on_commit(zxid, cx)?;
             self.following.on_committed_by_leader(zxid);
-            next = cx.steps.pop_learners_commit();
         }
         Ok(())
     }

@@ -163,7 +163,7 @@ impl Member {
                     self.resume_handshakes(upgraded, cx);
                 }
             }
-            LearnerEffect::Commit { zxid } => handler.on_commit_packets(zxid, cx)?,
+            LearnerEffect::Commit { first, last } => handler.on_commit_packets(first, last, cx)?,
             LearnerEffect::Inform { zxid, record } => {
                 let upgraded = handler.on_proposal(zxid, record, cx)?;
                 handler.on_commit(zxid, cx)?;
