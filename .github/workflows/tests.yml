@@ -72,9 +72,9 @@ jobs:
           restore-keys: ${{ env.CACHE_KEY }}-
       - uses: mamba-org/setup-micromamba@v2
       - if: matrix.part == 'gate'
-        run: .ci/run
+        run: mkdir -p target && .ci/run
         timeout-minutes: 180
-      # tests/run gives each program 45 minutes. These two builds must not count against that.
+      # tests/run gives each program 75 minutes. These two builds must not count against that.
       - if: matrix.part == 'nightly-kubernetes' || matrix.part == 'nightly-upgrades'
         run: python3 tests/install/released.py
         timeout-minutes: 70

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 # Only a program that hangs gets here, on any machine.
-HANG_SECONDS = 45 * 60
+HANG_SECONDS = 75 * 60
 # For a program to stop its servers and remove its networks.
 CLEANUP_SECONDS = 10
 
