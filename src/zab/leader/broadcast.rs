@@ -145,10 +145,9 @@ fn encode<'a>(
 ) -> Bytes {
     chunks.bytes(|out| {
         if kind == PacketKind::Commit {
-            let start = out.len();
-            out.resize(start + proposals.len() * Packet::BARE_BYTES, 0);
-            for (packet, proposal) in out[start..].as_chunks_mut().0.iter_mut().zip(proposals) {
-                *packet = Packet::bare_record(PacketKind::Commit, proposal.zxid);
+            out.reserve(proposals.len() * Packet::BARE_BYTES);
+            for proposal in proposals {
+                out.extend_from_slice(&Packet::bare_record(PacketKind::Commit, proposal.zxid));
             }
         } else {
             out.reserve(proposals.clone().map(|it| Packet::BARE_BYTES + it.record.len()).sum());

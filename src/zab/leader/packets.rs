@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use ringkeeper_wire::base::{Instant, LinkId};
+use ringkeeper_wire::base::{Instant, LinkId, Zxid};
 use ringkeeper_wire::codec::lease::{RequestTerms, TREE_COMPARED};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::codec::succession;
@@ -41,13 +41,13 @@ impl Leader {
         out: &mut Vec<LeaderEffect>,
     ) -> Result<(), LearnerFault> {
         let epoch_zxid = self.epoch_zxid();
-        let last_sent = self.last_proposed.max(epoch_zxid);
+        let is_unsent = |zxid: Zxid| zxid > self.last_proposed && zxid > epoch_zxid;
         let Some(learner) = self.learners.get_mut(link) else { return Ok(()) };
         learner.stage.check_packet_allowed(packet.kind)?;
         match packet.kind {
             PacketKind::FollowerInfo | PacketKind::ObserverInfo => return self.on_info(link, &packet, now, out),
             PacketKind::AckEpoch => return self.on_ack_epoch(link, &packet, now, out),
-            PacketKind::Ack if packet.zxid > last_sent => return Err(LearnerFault::AckAhead),
+            PacketKind::Ack if is_unsent(packet.zxid) => return Err(LearnerFault::AckAhead),
             // The ACK of NEWLEADER. NEWLEADER is queued behind the synchronization data (the backlog). If that is still
             // being sent, the learner cannot have received NEWLEADER.
             PacketKind::Ack if learner.stage == LinkStage::Syncing && packet.zxid == epoch_zxid => {
@@ -67,7 +67,7 @@ impl Leader {
                 if learner.stage == LinkStage::Live {
                     // Also consume the ACKs that directly follow in the input.
                     let highest = learner.take_acks();
-                    if highest > last_sent {
+                    if is_unsent(highest) {
                         return Err(LearnerFault::AckAhead);
                     }
                     learner.acked = learner.acked.max(highest);
